@@ -1,4 +1,4 @@
-/** Tests which rows a later statement would have matched without a mistake, and that only those conflict. */
+/** Tests which rows a later statement would have matched without a mistake. */
 
 import { expect, onTestFinished, test } from "vitest";
 import { temporaryDirectory } from "./recorder.ts";

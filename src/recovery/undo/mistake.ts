@@ -190,7 +190,7 @@ export class Mistake {
     return this.before.select(key, `${rowsSql(before, after, kind)} ORDER BY ${key}`);
   }
 
-  /** Copies the lost rows and values to a new file, with indexes. Returns null if there are none. */
+  /** Copies the lost rows and values to a new file, with indexes. Returns null if it has none. */
   saveLost(changes: readonly TableChange[], path: string): AbsentRows | null {
     const losses = {
       deleted: changes.filter(({ deleted }) => deleted > 0),

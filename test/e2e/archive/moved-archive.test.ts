@@ -100,9 +100,9 @@ test("a recovered cluster marks the location that its predecessor used", async (
   expect(JSON.parse((await restore("latest", "--latest")).out).revoked).toEqual([
     "user app (write)",
   ]);
-  expect((await balsa("archive", "status", url("a"))).err).toContain(
-    "so a restored cluster gets no users",
-  );
+  const lifted = { code: 0, err: expect.stringMatching(/warning: .*may lack the latest writes/) };
+  expect(await balsa("archive", "status", url("a"))).toMatchObject(lifted);
+  expect(await balsa("restore", url("a"), join(home, "out.db"), "--latest")).toMatchObject(lifted);
 });
 
 test.for(["ran beside the old one", "has moved its archive", "has another key"] as const)(

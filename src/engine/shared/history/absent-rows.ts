@@ -1,6 +1,7 @@
 /**
  * The rows and values that a mistake has removed, in an attached file, and the queries that report
- * which rows a later statement has missed because of that (docs/decisions/undo.md#rows-that-a-later-statement-has-missed).
+ * which rows a later statement has missed because of that
+ * (docs/decisions/undo.md#rows-that-a-later-statement-has-missed).
  */
 
 import type { Database, Statement } from "better-sqlite3";
@@ -108,7 +109,7 @@ function divideTrigger(parts: readonly Part[]): { header: Part[]; body: Part[][]
 
 /** The probes for one state of the schema, and of the derived tables. */
 export class Probes {
-  /** For each trigger that overwrites or deletes such rows, a twin that probes, without its name. */
+  /** For each trigger that may write such rows, a twin that probes, without its name. */
   readonly triggers: readonly string[];
   readonly #database: Database;
   readonly #absent: AbsentRows;
@@ -360,7 +361,7 @@ export class Probes {
   }
 
   /**
-   * Returns a query for rows with their earlier values, in the present columns that some words name.
+   * Returns a query for rows with their earlier values, in the columns that some words name.
    * @param only the default is the whole table
    */
   #rowsOf(table: TableLineage, words: ReadonlySet<string>, only?: RowSet): string {

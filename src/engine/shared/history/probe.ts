@@ -1,6 +1,7 @@
 /**
  * Finds the parts of a statement that select the rows which it overwrites or deletes, so that a
- * query can show what it would have matched without a mistake (docs/decisions/undo.md#rows-that-a-later-statement-has-missed).
+ * query can show what it would have matched without a mistake
+ * (docs/decisions/undo.md#rows-that-a-later-statement-has-missed).
  */
 
 import { nameAt, quoteName, tokenize, wordOf } from "../../../model/tokenizer.ts";
