@@ -39,7 +39,7 @@ describe("Prisma's dates", () => {
       );
       local.function(
         "length",
-        counted((value) => `${value}`.length),
+        counted((value) => BigInt(`${value}`.length)),
       );
       const run = async (sql: string, args: readonly unknown[] = []) => {
         const values = args.map((value) => (typeof value === "object" ? Number(value) : value));
@@ -94,6 +94,56 @@ describe("Prisma's dates", () => {
       }
     },
   );
+
+  /** Returns what reaches SQLite for a query, and the steps of its plan by their parents. */
+  const explain = async (sql: string, ...args: unknown[]) =>
+    executeWithDates({ sql, args }, await newScans(), async (text, values) => {
+      const plan = await db.prepare(`EXPLAIN QUERY PLAN ${text}`).all([...values]);
+      const ids = (await db
+        .prepare(text)
+        .pluck()
+        .all([...values])) as unknown[];
+      return { text, ids, steps: plan.map(({ detail }) => detail).join("\n") };
+    });
+  const FORMATS = [ISO, SPACED, "%Y-%m-%dT%H:%M:%fZ", "%s000"];
+
+  test.each(FORMATS)("reach SQLite as they are written in the format %s", async (format) => {
+    await db.exec(`${dense("at", format)}; ANALYZE`);
+    const page = "ORDER BY at DESC, id DESC LIMIT ? OFFSET ?";
+    for (const [where, args, expected] of [
+      ["couponId + 0 = ?", [1], [3000, 2999]],
+      ["(at < ? OR (at = ? AND id < ?))", [second(9), second(9), 10], [9, 8]],
+      ["at < ?", [new Date(+second(9) + 1)], [9, 8]],
+    ] as const) {
+      const sql = `SELECT id, expires FROM Visit WHERE ${where} ${page}`;
+      const { text, ids, steps } = await explain(sql, ...args, 2n, 0n);
+      expect([text.slice(0, sql.length + 2), ids]).toEqual([`${sql} +`, expected]);
+      expect(steps, where).not.toMatch(/SCAN Visit$/m);
+    }
+  });
+
+  test.each(FORMATS)("let an index sort a correlated subquery in the format %s", async (format) => {
+    await db.exec(dense("at", format));
+    const sql = `SELECT (SELECT id FROM Visit v WHERE v.at < s.at ORDER BY v.at DESC LIMIT 1)
+      FROM Visit s WHERE id = 9`;
+    expect(await explain(sql)).toMatchObject({ text: sql, ids: [8] });
+    await db.exec("INSERT INTO Visit (id, at) VALUES (9999, '2026-01-05T00:00:08.5Z')");
+    expect((await explain(sql)).ids).toEqual([9999]);
+  });
+
+  test("need one check for a long list of compound keys", async () => {
+    await db.exec(dense("couponId, at", ISO));
+    const find = (count: number) => {
+      const keys = Array.from({ length: count }, (_, id) => [id % 2, second(id)]);
+      const where = keys.map(() => "(couponId = ? AND at = ?)").join(" OR ");
+      const sql = `SELECT count(*) FROM Visit WHERE ${where}`;
+      return explain(sql, ...keys.flat()).then(({ text, ids }) => [text.length - sql.length, ids]);
+    };
+    const [added] = await find(2);
+    expect(await find(400)).toEqual([added, [200]]);
+    await db.exec("UPDATE Visit SET at = '2026-01-05T00:05:01Z' WHERE id = 301");
+    expect((await find(400))[1]).toEqual([200]);
+  });
 
   test("scan only the new rows of a large column in one format", async () => {
     await db.exec(dense("at", ISO));

@@ -1,6 +1,6 @@
 /** Tests dates in several formats with Prisma's own client. */
 
-import { describe, expect, test, vi } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { executeWithDates } from "../../../src/toolkit/adapters/prisma/dates.ts";
 import { COUPON, cluster, db, VISIT } from "./orm-cluster.ts";
 import { at, iso, newScans, numbers, sent } from "./prisma-date-samples.ts";
@@ -60,6 +60,11 @@ describe("Prisma's dates", () => {
   test.each([
     [`${at(1).getTime()}`, at(2).getTime()],
     ["'2026-01-05T01:00:00.000+00:00'", "2026-01-05T02:00:00.000+00:00"],
+    ["'2026-01-05T01:00:00.000Z'", "2026-01-05T02:00:00.000Z"],
+    ["'2026-01-05 01:00:00'", "2026-01-05 02:00:00"],
+    ["'2026-01-05 01:00:00.250'", "2026-01-05 02:00:00.000"],
+    ["'2026-01-05 01:00:00.250000'", "2026-01-05 02:00:00.000000"],
+    ["'2026-01-05'", "2026-01-05T02:00:00.000Z"],
   ])("are written in the format of the existing %s", async (existing, expected) => {
     await db.exec(`${COUPON}; INSERT INTO Coupon (id, expires) VALUES (1, ${existing})`);
     await (await prismaClient(cluster.url)).coupon.create({ data: { id: 2, expires: at(2) } });
@@ -67,6 +72,31 @@ describe("Prisma's dates", () => {
       expected,
     );
   });
+
+  test.each(["T00:00:00.000Z", " 00:00:00", " 00:00:00.000"])(
+    "keep their milliseconds, and a column that ends with %s in one format",
+    async (time) => {
+      vi.stubEnv("TZ", "Asia/Tokyo");
+      onTestFinished(() => void vi.unstubAllEnvs());
+      await db.exec(`${VISIT.replace(" UNIQUE", "")}; CREATE UNIQUE INDEX by_key ON Visit (couponId, at);
+        INSERT INTO Visit (id, at, couponId) VALUES (1, '2026-01-05${time}', 1)`);
+      const prisma = await prismaClient(cluster.url);
+      const dates = [at(0), at(2), new Date(+at(2) + 250)];
+      for (const id of [2, 3])
+        await prisma.visit.create({ data: { id, couponId: 1, at: dates[id - 1] } });
+      const expected = dates.map((at) => ({ at }));
+      const query = { select: { at: true }, orderBy: { at: "asc" }, take: 3 };
+      expect(await prisma.visit.findMany(query)).toEqual(expected);
+      expect(await prisma.$queryRaw`SELECT at FROM Visit ORDER BY 1`).toEqual(expected);
+      expect(ids(await prisma.$queryRaw`SELECT id, max(at) FROM Visit`)).toBe("3");
+      expect(ids(await prisma.$queryRaw`SELECT id FROM Visit WHERE at >= '2026-01-05'`)).toBe(
+        "123",
+      );
+      const move = (to?: Date) => prisma.visit.updateMany({ where: { id: 1 }, data: { at: to } });
+      await expect(move(dates[2])).rejects.toMatchObject({ code: "P2002" });
+      expect(await move(at(9))).toEqual({ count: 1 });
+    },
+  );
 
   test.each([`${at(3).getTime()}`, "'2026-01-05 03:00:00'"])(
     "sort as instants when %s joins an indexed column of ISO text",

@@ -7,6 +7,13 @@ import { outsideScopes } from "../../../client/tracking/transaction-scope.ts";
 import { foldCase, quoteName } from "../../../model/tokenizer.ts";
 import type { BindValue, Value } from "../../../model/value.ts";
 import { performance } from "../../../std/timers.ts";
+import {
+  CURRENT_TIMESTAMP,
+  distinctFormats,
+  FORMAT_NAMES,
+  formatOf,
+  isWritable,
+} from "./date-formats.ts";
 import type { TimestampFormat } from "./values.ts";
 
 export interface DateColumn {
@@ -26,12 +33,6 @@ export interface DateColumn {
   /** The formats in the sample, which omits views. See `formatOf`. */
   readonly formats: readonly string[];
 }
-
-/** The names that `formatOf` gives to the formats that the adapter writes. */
-export const FORMAT_NAMES = { "unixepoch-ms": "ms", iso8601: "T29" } as const;
-/** Text that need not sort like its instant, such as a time with an offset from UTC. */
-export const IRREGULAR = "irregular";
-const CURRENT_TIMESTAMP = " 19";
 
 /** The rows that are sampled at each end of a table. */
 const SAMPLE_ROWS = 16;
@@ -138,10 +139,13 @@ export class DateColumns {
   }
 
   /** Returns the format in which a date is written to a column. */
-  formatFor(column: DateColumn): TimestampFormat {
+  formatFor(column: DateColumn): string {
     const root = this.rootOf(column);
+    const [only = "", other] = root.formats;
+    if (other === undefined && isWritable(only)) return only;
+    const option = this.option && FORMAT_NAMES[this.option];
     const others = this.#byTable.get(root.table) ?? [];
-    return formatIn([root]) ?? this.option ?? formatIn(others) ?? "iso8601";
+    return formatIn([root]) ?? option ?? formatIn(others) ?? FORMAT_NAMES.iso8601;
   }
 
   /** Starts a sample if the table or its column is new, as after a migration. */
@@ -189,7 +193,10 @@ export class DateColumns {
         { readOnly: true },
       );
       for (const [at, column] of some.entries())
-        columns.push({ ...column, formats: results[at]?.rows.flatMap(Object.values) ?? [] });
+        columns.push({
+          ...column,
+          formats: distinctFormats(results[at]?.rows.flatMap(Object.values) ?? []),
+        });
     }
     // The query fails for a view whose table is gone.
     const ofView = (view: unknown) =>
@@ -218,13 +225,13 @@ export class DateColumns {
 
 export const keyOf = ({ table, name }: DateColumn) => `${table}.${name}`;
 
-/** Returns whether the samples have milliseconds or text, or null if they have both or neither. */
-function formatIn(columns: readonly DateColumn[]): TimestampFormat | null {
+/** Returns "ms" or ISO text if the samples have that type, or null if they have both or neither. */
+function formatIn(columns: readonly DateColumn[]): string | null {
   // A column's default has this format, whatever the application writes.
   const own = columns.flatMap(({ formats }) => formats).filter((one) => one !== CURRENT_TIMESTAMP);
   if (own.length === 0) return null;
-  if (!own.includes("ms")) return "iso8601";
-  return own.every((one) => one === "ms") ? "unixepoch-ms" : null;
+  if (!own.includes("ms")) return FORMAT_NAMES.iso8601;
+  return own.every((one) => one === "ms") ? "ms" : null;
 }
 
 function toColumn(found: Found): DateColumn {
@@ -240,24 +247,6 @@ function toColumn(found: Found): DateColumn {
     parent: parent === null ? null : JSON.parse(foldCase(parent)),
     formats: [],
   };
-}
-
-/** SQL for "ms", IRREGULAR, or the character after the day and the length of a text in UTC. */
-export function formatOf(value: string): string {
-  return `CASE WHEN ${value} IS NULL THEN NULL WHEN typeof(${value}) != 'text' THEN 'ms'
-    WHEN length(${value}) != 10 AND (${value} NOT GLOB '????-??-??[T ]??:??:??*'
-      OR substr(${value}, 20) GLOB '*[+-]*' AND ${value} NOT GLOB '*+00:00') THEN '${IRREGULAR}'
-    ELSE substr(${value}, 11, 1) || length(${value}) END`;
-}
-
-/** Returns a value that compares with the values of one regular format as its instant does. */
-export function spelled(date: Date, format: string): BindValue {
-  if (format === "ms") return date.getTime();
-  const text = date.toISOString().replace("T", format[0] === " " ? " " : "T");
-  if (format === "10") return text.replace("T00:00:00.000Z", "");
-  const length = Number(format.slice(1));
-  const digits = [19, 20, 25].includes(length) ? text.replace(".000", "") : text;
-  return digits.replace("Z", [20, 24].includes(length) ? "Z" : length > 24 ? "+00:00" : "");
 }
 
 /** Reads both ends of the table and of the column's index. Numbers sort before any text. */

@@ -1,13 +1,17 @@
 /**
  * Rewrites a statement so that it compares and sorts dates as instants, whether a row holds
- * milliseconds, ISO text or the text of CURRENT_TIMESTAMP.
+ * milliseconds, ISO text or the text of CURRENT_TIMESTAMP. A query leaves an indexed column in one
+ * format as it is, and `DateGuard` checks that format.
  */
 
 import { types } from "node:util";
 import { DEFAULT_LIMITS } from "../../../model/limits.ts";
 import type { Token } from "../../../model/tokenizer.ts";
 import type { DateColumn, DateColumns } from "./date-columns.ts";
+import { isComparable, spelled } from "./date-formats.ts";
+import { DateGuard } from "./date-guard.ts";
 import {
+  checkedValue,
   entriesOf,
   fragment,
   type Indexed,
@@ -57,8 +61,8 @@ const REGROUPING = words("distinct all group having window");
 
 /** The shortcuts that a rewritten statement may take. */
 export interface Shortcuts {
-  /** An index sorts a page. The statement then fails with SQLITE_MISMATCH if that is not exact. */
-  readonly sortsByIndex: boolean;
+  /** Indexed columns are used as they are, and `DateGuard` fails the query if that is wrong. */
+  readonly isGuarded: boolean;
   /** Columns are compared with each other as they are, so the caller must check `joins`. */
   readonly keepsJoins: boolean;
 }
@@ -78,30 +82,31 @@ export class DateComparisons {
   readonly #shortcuts: Shortcuts;
   /** The position of the first RETURNING or upsert. */
   readonly #writesFrom: number;
-  /** The check for each LIMIT whose rows an index sorts, by the position of its number. */
-  readonly #pages = new Map<number, Fragment>();
+  /** Null if the statement must be right for any format. */
+  #guard: DateGuard | null;
+  /** Whether the new statement can fail with SQLITE_MISMATCH. */
+  isGuarded = false;
 
   constructor(statement: DateStatement, scans: DateScans, shortcuts: Shortcuts) {
     this.#statement = statement;
     this.#scans = scans;
     this.#shortcuts = shortcuts;
+    const guard = new DateGuard(statement);
+    this.#guard = shortcuts.isGuarded && guard.isPossible ? guard : null;
     const from = statement.words.findIndex((word) => word === "returning" || word === "do");
     this.#writesFrom = from < 0 ? Infinity : from;
   }
 
-  get sortsByIndex(): boolean {
-    return this.#pages.size > 0;
-  }
-
   /** Returns the new statement, or null if nothing has to change. */
   rewrite(): Fragment | null {
-    const query = this.#render(0, this.#statement.tokens.length);
+    const rendered = this.#render(0, this.#statement.length);
+    const query = this.#guard?.around(rendered) ?? rendered;
+    this.isGuarded ||= query !== rendered;
     if (this.#hasRoom && query.args.length > DEFAULT_LIMITS.parameters) {
-      this.#hasRoom = false;
-      this.#pages.clear();
+      [this.#hasRoom, this.#guard, this.isGuarded] = [false, null, false];
       return this.rewrite();
     }
-    return this.#isChanged ? query : null;
+    return this.#isChanged || this.isGuarded ? query : null;
   }
 
   /** Rewrites the tokens from `start` up to `end`. */
@@ -125,8 +130,6 @@ export class DateComparisons {
 
   #editAt(at: number): Edit | null {
     const statement = this.#statement;
-    const page = this.#pages.get(at);
-    if (page !== undefined) return { ...page, end: at + 1 };
     if (!BEFORE.has(this.#word(at - 1))) return null;
     // In `SET a = ?, b = ?`, these are assignments.
     if (statement.clauses[at - 1] === "set" && this.#word(at - 1) === ",") return null;
@@ -158,19 +161,34 @@ export class DateComparisons {
     return clauses[end - 1] === "order" && !words.some((word) => COMPOUND.has(word));
   }
 
-  /** Leaves the first key of a plain query with a LIMIT as it is, so that its index sorts it. */
+  /** Leaves the first key of a query with a LIMIT as it is, so that its index sorts it. */
   #sortsPage(at: number, key: ColumnReference): boolean {
     const statement = this.#statement;
-    if (!this.#shortcuts.sortsByIndex || !this.#hasRoom || this.#word(at - 2) !== "order")
-      return false;
-    if (key.column === undefined || key.column.index === "none") return false;
-    // The check would probably fail, and it repeats the query's conditions.
-    if (key.column.formats.length > 1 || statement.words.includes("random")) return false;
+    const format = key.column ? this.#scans.likelyFormat(key.column) : null;
+    if (format === null || this.#word(at - 2) !== "order") return false;
     const level = statement.queryAround(at);
+    const isKept =
+      level.length === 0 ? this.#sortsSubquery(key) : this.#guardsPage(at, key, format, level);
+    if (isKept) this.handled.add(key.end - 1);
+    return isKept;
+  }
+
+  /** A subquery may run for each row of another query, so it is checked like a join. */
+  #sortsSubquery({ column, end }: ColumnReference): boolean {
+    const after = this.#statement.closing(end - 1);
+    const isLimited = this.#statement.clauses[after - 1] === "limit";
+    if (column === undefined || !isLimited || !this.#shortcuts.keepsJoins) return false;
+    this.joins.push([column]);
+    return true;
+  }
+
+  /** @param level the positions of the query's own tokens */
+  #guardsPage(at: number, key: ColumnReference, format: string, level: number[]): boolean {
+    // The check repeats the query's conditions.
+    if (this.#guard === null || this.#statement.words.includes("random")) return false;
     const [select = -1] = level;
     const limit = level.find((one) => this.#word(one) === "limit") ?? -1;
-    if (select < 0 || limit < 0 || level.some((one) => REGROUPING.has(this.#word(one))))
-      return false;
+    if (limit < 0 || level.some((one) => REGROUPING.has(this.#word(one)))) return false;
     const hasOffset = this.#word(limit + 2) === "offset";
     const [count, offset] = [this.#count(limit + 1), hasOffset ? this.#count(limit + 3) : 0n];
     if (
@@ -180,11 +198,9 @@ export class DateComparisons {
     )
       return false;
     const rows = this.#render(select + 1, at - 2);
-    const end = { sql: "?", args: [count + offset] };
-    const isMixed = isPageMixed(this.#indexed(key), rows, end, this.#word(key.end) === "desc");
-    // SQLite evaluates a limit once, and fails if it is not a number.
-    this.#pages.set(limit + 1, fragment`iif(${isMixed}, 'mixed', ${{ sql: "?", args: [count] }})`);
-    this.handled.add(key.end - 1);
+    const isDescending = this.#word(key.end) === "desc";
+    const date = { ...this.#indexed(key), ...(key.owner === null && { entries: null }) };
+    this.#guard.add(isPageMixed(date, format, rows, count + offset, isDescending));
     return true;
   }
 
@@ -232,6 +248,12 @@ export class DateComparisons {
     const exact = exactComparison(operand, test, this.#scans.dates);
     if (operand.column?.index === "none" || /^(?:not|<>|!=)/.test(test.sql)) return exact;
     const date = this.#indexed(operand);
+    const format = this.#guardedFormat(operand, date);
+    const dates = test.args.map((ms) => new Date(Number(ms)));
+    if (format !== null && dates.every((one) => isComparable(one, format))) {
+      this.#guard?.addDates(date.entries as Fragment, format, dates);
+      return { sql: `${operand.sql} ${test.sql}`, args: dates.map((one) => spelled(one, format)) };
+    }
     const instants = (test.args as bigint[]).toSorted((one, other) => Number(one - other));
     const list = { sql: 'SELECT value AS "balsa ms" FROM json_each(?)', args: [`[${instants}]`] };
     const low = test.sql[0] === "<" ? null : { sql: "?", args: instants.slice(0, 1) };
@@ -241,6 +263,12 @@ export class DateComparisons {
       isList ? oneOf(operand, date, list, low, high) : rangeOf(date, low, high),
       exact,
     ]);
+  }
+
+  /** Returns the column's one format if seeks can check it, or null. */
+  #guardedFormat({ column, owner }: Operand, { entries, hasOffsets }: Indexed): string | null {
+    if (this.#guard === null || column === undefined || owner === null) return null;
+    return entries === null || hasOffsets ? null : this.#scans.likelyFormat(column);
   }
 
   /** Finds the part of an index that the statement confines a date to. */
@@ -291,10 +319,19 @@ export class DateComparisons {
     const other = this.#statement.reference(end + 3);
     if (other?.column === undefined || this.#word(other.end) !== "from") return null;
     this.#handle(at, end);
-    this.#selected.add(end + 3);
     const after = this.#statement.closing(end + 1) + 1;
-    if (!this.#endsOperand(after) || this.#statement.words.includes("random"))
-      return { sql: instant(left.sql), args: [], end };
+    const isWhole = this.#endsOperand(after) && !this.#statement.words.includes("random");
+    const isRange = isWhole && column.index !== "none" && /^[<>=]=?$/.test(this.#word(end));
+    const date = isRange && other.column === column ? this.#indexed(left) : null;
+    const format = date && this.#guardedFormat(left, date);
+    if (date !== null && format !== null && isComparable(new Date(0), format)) {
+      this.#handle(end + 3, other.end);
+      this.isGuarded = true;
+      const value = checkedValue(date, format, this.#render(end + 1, after));
+      return { ...fragment`${left.sql} ${this.#word(end)} ${value}`, end: after };
+    }
+    this.#selected.add(end + 3);
+    if (!isWhole) return { sql: instant(left.sql), args: [], end };
     const query = this.#render(end + 1, after);
     const exact = fragment`${instant(left.sql)} ${this.#word(end)} ${query}`;
     return { ...allOf([this.#range(left, this.#word(end), query), exact]), end: after };

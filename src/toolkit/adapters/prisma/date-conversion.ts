@@ -2,7 +2,8 @@
 
 import { BalsaError } from "../../../model/errors.ts";
 import { quoteName } from "../../../model/tokenizer.ts";
-import { type DateColumn, FORMAT_NAMES } from "./date-columns.ts";
+import type { DateColumn } from "./date-columns.ts";
+import { FORMAT_NAMES } from "./date-formats.ts";
 import { instant } from "./date-ranges.ts";
 
 export function severalFormats(

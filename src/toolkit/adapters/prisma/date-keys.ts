@@ -1,8 +1,9 @@
 /** Finds how a unique key already spells the dates that a statement writes to it. */
 
 import { quoteName } from "../../../model/tokenizer.ts";
-import { type DateColumn, FORMAT_NAMES, IRREGULAR } from "./date-columns.ts";
+import type { DateColumn } from "./date-columns.ts";
 import { severalFormats } from "./date-conversion.ts";
+import { IRREGULAR, writtenFormat } from "./date-formats.ts";
 import { entriesOf, fragment, instant, rangeOf, spellingsOf } from "./date-ranges.ts";
 import type { DateScans } from "./date-scans.ts";
 import type { DateStatement, Fragment } from "./date-statement.ts";
@@ -31,7 +32,8 @@ export function keysToLookUp(
     if (column.keys.every((key) => key.some((name) => row.get(name) === null))) continue;
     // The first call starts a scan, which the statement then waits for.
     const isRegular = !scans.hasOffsets(column);
-    const isUniform = isRegular && scans.hasOnly(column, FORMAT_NAMES[dates.formatFor(column)]);
+    const format = writtenFormat(date as Date, dates.formatFor(column));
+    const isUniform = isRegular && scans.hasOnly(column, format);
     if (isUniform && !canSeek(column, restOfKey(column, [row]))) continue;
     keys.set(column, (keys.get(column) ?? new Map()).set(date, row));
   }

@@ -5,7 +5,8 @@
  */
 
 import { quoteName } from "../../../model/tokenizer.ts";
-import { type DateColumn, formatOf, IRREGULAR } from "./date-columns.ts";
+import type { DateColumn } from "./date-columns.ts";
+import { differsFrom } from "./date-formats.ts";
 import type { Fragment } from "./date-statement.ts";
 
 /** A date in a statement, and what is known about its index. */
@@ -118,36 +119,51 @@ export function spellingsOf(date: Omit<Indexed, "sql">, instants: Fragment): Fra
 }
 
 /**
- * A condition that is true if sorting by stored values may give another page than sorting by
- * instants. It reads the page, the text that follows within the bounds of its last row, and one
- * entry for each other place of a date.
+ * A condition that is true if an entry in another format may sort on the wrong side of an instant.
+ * It seeks the other type and the other text of that day, and reads the text of that second.
+ *
+ * @param instants a query with the column "balsa ms"
+ */
+export function isMixedAround(
+  date: Omit<Indexed, "sql">,
+  format: string,
+  instants: Fragment,
+  entries = date.entries as Fragment,
+): Fragment {
+  const has = (test: string) => fragment`EXISTS (SELECT 1 FROM ${entries} WHERE ${DATE} ${test})`;
+  if (format === "ms") return fragment`EXISTS (SELECT 1 FROM (${instants}) WHERE ${has(">= ''")})`;
+  const [{ low, high }, elsewhere] = format[0] === "T" ? [WITH_T, LATER] : [WITH_SPACE, EARLIER];
+  const differs = differsFrom(format, DATE);
+  return fragment`EXISTS (SELECT 1 FROM ${withBounds(date, instants)} WHERE ${has("< ''")}
+    OR ${has(`BETWEEN ${elsewhere} AND ${differs}`)} OR ${has(`BETWEEN ${low} AND ${high} AND ${differs}`)})`;
+}
+
+/** Like `isMixedAround`, for the one value of a query, which must be in the format too. */
+export function checkedValue(date: Indexed, format: string, query: Fragment): Fragment {
+  const value = '"balsa value"';
+  const isMixed = isMixedAround(date, format, fragment`SELECT ${instant(value)} AS ${MS}`);
+  return fragment`(SELECT iif(${differsFrom(format, value)} OR ${isMixed}, (SELECT 1 LIMIT NULL), ${value})
+    FROM (SELECT ${query} AS ${value} LIMIT -1 OFFSET 0))`;
+}
+
+/**
+ * Like `isMixedAround`, for the last row of a page, whose rows must be in the format too.
  *
  * @param rows the query after its SELECT, and before its ORDER BY
  * @param count the rows up to the end of the page
  */
 export function isPageMixed(
   date: Indexed,
+  format: string,
   rows: Fragment,
-  count: Fragment,
+  count: bigint,
   isDescending: boolean,
 ): Fragment {
-  const [order, reverse, worst, beyond, side, elsewhere] = isDescending
-    ? (["DESC", "ASC", "min", "<", "low", LATER] as const)
-    : (["ASC", "DESC", "max", ">", "high", EARLIER] as const);
-  const all = date.entries ?? '"balsa rows"';
-  const format = formatOf(DATE);
-  const page = fragment`SELECT min(${format}) AS format, ${worst}(${instant(DATE)}) AS ${MS} FROM (
-    SELECT * FROM "balsa rows" WHERE ${DATE} NOT NULL ORDER BY 1 ${order} LIMIT ${count})`;
-  const edge = `iif(format GLOB 'T*', ${WITH_T[side]}, ${WITH_SPACE[side]})`;
+  const [order, last] = isDescending ? ["DESC", "min"] : ["ASC", "max"];
+  const edge = fragment`SELECT "balsa edge" AS ${MS}`;
+  const isMixed = isMixedAround(date, format, edge, date.entries ?? fragment`"balsa rows"`);
   return fragment`(WITH "balsa rows" AS NOT MATERIALIZED (SELECT ${DATE} FROM (SELECT ${date.sql} AS ${DATE}, ${rows}))
-    SELECT CASE WHEN format IS NULL THEN 0 WHEN format = '${IRREGULAR}' THEN 1
-      WHEN (format = 'ms') = (SELECT typeof(${DATE}) = 'text' FROM ${all}
-        WHERE ${DATE} NOT NULL ORDER BY ${DATE} ${reverse} LIMIT 1) THEN 1
-      WHEN format = 'ms' THEN 0
-      WHEN (format GLOB 'T*') = ${Number(isDescending)}
-        AND EXISTS (SELECT 1 FROM ${all} WHERE ${DATE} BETWEEN ${elsewhere}) THEN 1
-      ELSE (SELECT ${format} != format FROM "balsa rows"
-        WHERE ${DATE} NOT NULL AND (${format} != format OR ${DATE} ${beyond} ${edge})
-        ORDER BY ${DATE} ${order} LIMIT 1) END
-    FROM ${withBounds(date, page)})`;
+    SELECT "balsa edge" NOT NULL AND ("balsa differs" OR ${isMixed}) FROM (
+      SELECT max(${differsFrom(format, DATE)}) AS "balsa differs", ${last}(${instant(DATE)}) AS "balsa edge" FROM (
+        SELECT * FROM "balsa rows" WHERE ${DATE} NOT NULL ORDER BY 1 ${order} LIMIT ${{ sql: "?", args: [count] }})))`;
 }

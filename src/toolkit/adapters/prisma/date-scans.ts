@@ -7,15 +7,8 @@ import { routeOf } from "../../../model/statement-route.ts";
 import { quoteName } from "../../../model/tokenizer.ts";
 import type { BindValue, Value } from "../../../model/value.ts";
 import { performance } from "../../../std/timers.ts";
-import {
-  type DateColumn,
-  type DateColumns,
-  formatOf,
-  IRREGULAR,
-  keyOf,
-  REFRESH_MS,
-  sampleOf,
-} from "./date-columns.ts";
+import { type DateColumn, type DateColumns, keyOf, REFRESH_MS, sampleOf } from "./date-columns.ts";
+import { distinctFormats, formatOf, IRREGULAR } from "./date-formats.ts";
 
 /** The rows of a query, and the log index that they reflect, if they are committed. */
 interface Rows {
@@ -91,12 +84,10 @@ export class DateScans {
   /** Call this as a date is written, which may add a format to any row. */
   noteFormat(column: DateColumn, format: string): void {
     const history = this.#historyOf(column);
-    if (history.scan === null || history.scan.formats.includes(format)) return;
-    history.scan = {
-      ...history.scan,
-      formats: [...history.scan.formats, format],
-      index: undefined,
-    };
+    if (history.scan === null) return;
+    const formats = distinctFormats([...history.scan.formats, format]);
+    if (`${formats}` !== `${history.scan.formats}`)
+      history.scan = { ...history.scan, formats, index: undefined };
   }
 
   /**
@@ -112,11 +103,19 @@ export class DateScans {
     return history.hasOffsets || column.formats.includes(IRREGULAR);
   }
 
+  /** Returns the one format that is worth assuming for an indexed column, or null. */
+  likelyFormat(column: DateColumn): string | null {
+    const found =
+      column.formats.length > 0 ? column.formats : this.#historyOf(column).scan?.formats;
+    const [format = this.dates.formatFor(column), other] = found ?? [];
+    return column.index === "none" || other !== undefined || format === IRREGULAR ? null : format;
+  }
+
   /** Whether the table is large, and no other format than this one is known in the column. */
   hasOnly(column: DateColumn, format: string): boolean {
     const { scan } = this.#historyOf(column);
-    const formats = [...(scan?.formats ?? []), ...column.formats];
-    return (scan?.rows ?? Infinity) > SMALL_ROWS && formats.every((one) => one === format);
+    const formats = [...(scan?.formats ?? []), ...column.formats, format];
+    return (scan?.rows ?? Infinity) > SMALL_ROWS && distinctFormats(formats).length === 1;
   }
 
   /**
@@ -126,7 +125,7 @@ export class DateScans {
    */
   async formats(column: DateColumn, isTypeEnough: boolean): Promise<readonly string[]> {
     const { rows, index } = await this.read(sampleOf(column));
-    const sample = rows.map(([format]) => `${format}`).sort();
+    const sample = distinctFormats(rows.map(([format]) => `${format}`));
     // Numbers sort before any text, so the ends of an index show which types there are.
     if (column.index === "first" && (isTypeEnough || sample.every((one) => one === "ms")))
       return sample;
@@ -134,7 +133,10 @@ export class DateScans {
     const known = history.scan ?? START;
     if (index !== undefined && known.index === index) return known.formats;
     const isReused =
-      known.rows > SMALL_ROWS && sample.length === 1 && `${known.formats}` === `${sample}`;
+      known.rows > SMALL_ROWS &&
+      known.formats.length === 1 &&
+      sample.length === 1 &&
+      `${known.formats}` === `${distinctFormats([...known.formats, ...sample])}`;
     const startMs = performance.now();
     const scan = await scanned(column, isReused ? known : START, (...query) => this.read(...query));
     if (!this.#hasWritten) record(history, { ...scan, index }, isReused ? null : startMs);
@@ -191,12 +193,12 @@ async function scanned(
     FROM ${quoteName(table)} ${page})`;
   for (let scan = from; ; onPage(scan)) {
     const [count, last, found] = (await read(sql, hasRowid ? [scan.last] : [])).rows[0] ?? [];
-    const formats = new Set([
+    const formats = distinctFormats([
       ...scan.formats,
       ...(typeof found === "string" ? found.split(",") : []),
     ]);
     scan = {
-      formats: [...formats].sort(),
+      formats,
       rows: scan.rows + Number(count),
       last: last ?? scan.last,
     };

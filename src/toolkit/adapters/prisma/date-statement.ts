@@ -62,6 +62,8 @@ export class DateStatement {
   readonly tokens: readonly Token[];
   /** The text of each token, with words in lower case. */
   readonly words: readonly string[];
+  /** The number of tokens before any final semicolons. */
+  readonly length: number;
   /** The clause that each token is in, or "" in parentheses that have none. */
   readonly clauses: string[] = [];
   /** The values of the parameters, by the positions of their tokens. */
@@ -78,6 +80,8 @@ export class DateStatement {
   readonly #scopes: number[] = [];
   /** The number of parentheses around each token. */
   readonly #depths: number[] = [];
+  /** The results of `closing`, which a long list of conditions needs many times. */
+  readonly #closings = new Map<number, number>();
   /** Whether WITH names the columns of a table, which may hide those of a stored one. */
   #hasColumnList = false;
   /** The table that the statement writes to, and the position after its name. */
@@ -89,6 +93,7 @@ export class DateStatement {
     this.#dates = dates;
     this.tokens = tokenize(sql);
     this.words = this.tokens.map((one) => wordOf(sql, one) ?? sql.slice(one.start, one.end));
+    this.length = this.words.findLastIndex((word) => word !== ";") + 1;
     const [open, selects] = [[""], [-1]];
     let [count, isNamed] = [0, false];
     for (const [at, word] of this.words.entries()) {
@@ -408,11 +413,14 @@ export class DateStatement {
 
   /** Returns the position of the parenthesis that closes the one at `start`. */
   closing(start: number): number {
+    const known = this.#closings.get(start);
+    if (known !== undefined) return known;
     let at = start;
     for (let depth = 1; depth > 0 && at < this.words.length; ) {
       at += 1;
       depth += Number(this.word(at) === "(") - Number(this.word(at) === ")");
     }
+    this.#closings.set(start, at);
     return at;
   }
 

@@ -7,15 +7,10 @@ import { types } from "node:util";
 import { BalsaError, SqlError } from "../../../model/errors.ts";
 import { routeOf } from "../../../model/statement-route.ts";
 import type { BindValue } from "../../../model/value.ts";
-import {
-  type DateColumn,
-  type DateColumns,
-  FORMAT_NAMES,
-  IRREGULAR,
-  spelled,
-} from "./date-columns.ts";
+import type { DateColumn, DateColumns } from "./date-columns.ts";
 import { DateComparisons, type Shortcuts } from "./date-comparisons.ts";
 import { severalFormats } from "./date-conversion.ts";
+import { distinctFormats, IRREGULAR, spelled, writtenFormat } from "./date-formats.ts";
 import { keysToLookUp, storedKeys } from "./date-keys.ts";
 import type { DateScans } from "./date-scans.ts";
 import { DateStatement, type Fragment } from "./date-statement.ts";
@@ -48,7 +43,7 @@ export async function executeWithDates<T>(
   given: Fragment,
   scans: DateScans,
   execute: (sql: string, args: readonly BindValue[]) => Promise<T>,
-  shortcuts: Shortcuts = { sortsByIndex: true, keepsJoins: true },
+  shortcuts: Shortcuts = { isGuarded: true, keepsJoins: true },
 ): Promise<T> {
   const { dates } = scans;
   const retry = (change: Partial<Shortcuts>) =>
@@ -57,7 +52,7 @@ export async function executeWithDates<T>(
   const isRead = routeOf(given.sql) === "read";
   let planned = plan(given, scans, {
     ...shortcuts,
-    sortsByIndex: shortcuts.sortsByIndex && isRead,
+    isGuarded: shortcuts.isGuarded && isRead,
   });
   const keys = keysToLookUp(planned.statement, planned.targets, scans);
   if (dates.pending !== null) return await retry({});
@@ -73,7 +68,7 @@ export async function executeWithDates<T>(
     if (!isRead) scans.hold(work);
     [formats, stored] = await work;
     if (joins.some((columns) => sharedFormat(columns, formats) === IRREGULAR))
-      planned = plan(given, scans, { sortsByIndex: planned.sortsByIndex, keepsJoins: false });
+      planned = plan(given, scans, { isGuarded: planned.isGuarded, keepsJoins: false });
     if (!isRead) checkUses(uses, formats);
   }
   const values = planned.query.args.map(
@@ -82,14 +77,17 @@ export async function executeWithDates<T>(
   let result: T;
   try {
     scans.note(given.sql);
-    for (const target of targets.values())
+    for (const [date, target] of targets)
       if (target.kind === "write")
-        scans.noteFormat(target.column, FORMAT_NAMES[dates.formatFor(target.column)]);
+        scans.noteFormat(
+          target.column,
+          writtenFormat(date as Date, dates.formatFor(target.column)),
+        );
     result = await execute(planned.query.sql, values);
   } catch (error) {
     const isMismatch = error instanceof SqlError && error.code === "SQLITE_MISMATCH";
-    if (!isMismatch || !planned.sortsByIndex) throw error;
-    return await retry({ sortsByIndex: false });
+    if (!isMismatch || !planned.isGuarded) throw error;
+    return await retry({ isGuarded: false });
   }
   if (!isRead || needed.length + uses.length === 0) return result;
   // The read may have seen a format that was committed while it was on its way.
@@ -106,11 +104,12 @@ function bound(
   formats: Formats,
   dates: DateColumns,
 ): BindValue {
-  if (target?.kind === "write") return toValue(value, dates.formatFor(target.column));
+  if (target?.kind === "write")
+    return toValue(spelled(value as Date, dates.formatFor(target.column)), "iso8601");
   const [column] = target?.columns ?? [];
   if (target === undefined || column === undefined || Number.isNaN(Number(value)))
     return toValue(value, dates.option ?? "iso8601");
-  const format = sharedFormat(target.columns, formats) ?? FORMAT_NAMES[dates.formatFor(column)];
+  const format = sharedFormat(target.columns, formats) ?? dates.formatFor(column);
   if (format === IRREGULAR) throw severalFormats(MEETS_SEVERAL, target.columns, formats);
   if (format === "ms" && dates.option === "unixepoch-ms") return toValue(value, dates.option);
   if (format === "ms" && target.isParsed) throw new BalsaError("REFUSED", TWO_USES);
@@ -126,7 +125,7 @@ function plan(given: Fragment, scans: DateScans, shortcuts: Shortcuts) {
     targets: noTargets,
     joins: [],
     uses: [],
-    sortsByIndex: false,
+    isGuarded: false,
   };
   const hasDate = given.args.some(types.isDate);
   if (!hasDate && dates.isUnaffected(given.sql)) return none;
@@ -141,10 +140,10 @@ function plan(given: Fragment, scans: DateScans, shortcuts: Shortcuts) {
   const sent = new Set<unknown>(query.args.filter(types.isDate));
   const all = isEditable && sent.size > 0 ? targetsOf(statement) : noTargets;
   const targets = new Map([...all].filter(([date]) => sent.has(date)));
-  const { joins, sortsByIndex, handled } = comparisons;
+  const { joins, isGuarded, handled } = comparisons;
   const uses = storedUses(statement, dates, handled);
   if (!mayChange && uses.length === 0) dates.noteUnaffected(given.sql);
-  return { query, statement, targets, joins, uses, sortsByIndex };
+  return { query, statement, targets, joins, uses, isGuarded };
 }
 
 /** Reads the current formats of some columns, and of those in `uses`. */
@@ -170,9 +169,8 @@ function checkUses(uses: readonly StoredUse[], formats: Formats): void {
   const mixed = uses
     .filter((use) => {
       const found = formatsIn(use);
-      return (
-        new Set(use.kind === "parse" ? found.map((format) => `${format === "ms"}`) : found).size > 1
-      );
+      const kinds = use.kind === "parse" ? found.map((format) => `${format === "ms"}`) : found;
+      return distinctFormats(kinds).length > 1;
     })
     .filter(({ kind }) => kind !== "text");
   const problem = mixed.every(({ kind }) => kind === "copy") ? COPIES_SEVERAL : DEPENDS_ON_SEVERAL;
@@ -183,6 +181,6 @@ function checkUses(uses: readonly StoredUse[], formats: Formats): void {
 
 /** Returns IRREGULAR if the columns have several formats, and undefined if they have no dates. */
 function sharedFormat(columns: readonly DateColumn[], formats: Formats): string | undefined {
-  const [format, other] = new Set(columns.flatMap((column) => formats.get(column) ?? []));
+  const [format, other] = distinctFormats(columns.flatMap((column) => formats.get(column) ?? []));
   return other === undefined ? format : IRREGULAR;
 }

@@ -101,7 +101,7 @@ class Queryable {
   }
 
   async queryRaw(query: Query): Promise<ResultSet> {
-    return toResultSet(await this.#run(query));
+    return toResultSet(await this.#run(query), query.sql);
   }
 
   async executeRaw(query: Query): Promise<number> {

@@ -43,6 +43,10 @@ const EXACT = new Map<number, number>([
   [COLUMN.double, COLUMN.numeric],
 ]);
 
+/** How the queries of Prisma's models begin the name of a table. */
+const MODEL_TABLE = "`main`.`";
+const WITHOUT_OFFSET = /^.{11}[\d:.]+$/;
+
 export interface ResultSet {
   columnNames: string[];
   // biome-ignore lint/suspicious/noExplicitAny: Prisma's type is a union of numbers, from a package that Balsa does not import.
@@ -88,7 +92,10 @@ function largeInteger(text: string): bigint | null {
 }
 
 /** Converts a statement result, in which every INTEGER must be a bigint, to Prisma's format. */
-export function toResultSet({ columns, types, rows }: StatementResult<Value[]>): ResultSet {
+export function toResultSet(
+  { columns, types, rows }: StatementResult<Value[]>,
+  sql: string,
+): ResultSet {
   const columnTypes = columns.map((_, at) => {
     const declared = DECLARED.find(([names]) => names.test(types[at] ?? ""));
     const type = declared?.[1] ?? typeOf(rows.find((row) => row[at] !== null)?.[at]);
@@ -98,16 +105,21 @@ export function toResultSet({ columns, types, rows }: StatementResult<Value[]>):
   });
   const converted = rows.map((row) => row.map((value, at) => fromValue(value, columnTypes[at])));
   for (const [at, type] of columnTypes.entries())
-    if (type === COLUMN.dateTime || type === COLUMN.date) unifySpellings(converted, at);
+    if (type === COLUMN.dateTime || type === COLUMN.date)
+      unifySpellings(converted, at, !sql.includes(MODEL_TABLE));
   return { columnNames: [...columns], columnTypes, rows: converted };
 }
 
-/** Gives each instant in a column its first spelling, which Prisma's `distinct` compares. */
-function unifySpellings(rows: readonly unknown[][], at: number): void {
+/**
+ * Gives each instant in a column its first spelling, which Prisma's `distinct` compares.
+ * @param isRaw adds the offset, without which Prisma reads a raw result in the local time zone
+ */
+function unifySpellings(rows: readonly unknown[][], at: number, isRaw: boolean): void {
   const spellings = new Map<number, unknown>();
   for (const row of rows) {
     const ms = instantOf(row[at]);
     if (Number.isNaN(ms)) continue;
+    if (isRaw && typeof row[at] === "string" && WITHOUT_OFFSET.test(row[at])) row[at] += "Z";
     if (spellings.has(ms)) row[at] = spellings.get(ms);
     else spellings.set(ms, row[at]);
   }
@@ -117,7 +129,7 @@ function unifySpellings(rows: readonly unknown[][], at: number): void {
 function instantOf(value: unknown): number {
   if (typeof value === "number") return value;
   if (typeof value !== "string" || !/^\d{4}-\d\d-\d\d/.test(value)) return Number.NaN;
-  return Date.parse(/^.{11}[\d:.]+$/.test(value) ? `${value}Z` : value);
+  return Date.parse(WITHOUT_OFFSET.test(value) ? `${value}Z` : value);
 }
 
 function typeOf(value: Value | undefined): number {
