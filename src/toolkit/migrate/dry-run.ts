@@ -6,7 +6,7 @@
  */
 
 import type { Database, Transaction } from "../../client/index.ts";
-import { SqlError } from "../../model/errors.ts";
+import { BalsaError, SqlError } from "../../model/errors.ts";
 import { CHECK_ORPHANS } from "../../model/pragma.ts";
 import { quoteName } from "../../model/tokenizer.ts";
 import type { Migration } from "./migration-files.ts";
@@ -40,8 +40,13 @@ export async function dryRun(
         if (!isStatementError(error)) throw error;
         throw keys === "either" ? UNDO : script.located(error, 0);
       });
-      if (checksOrphans && (await hasNewOrphans(tx)) && !passed.has(migration))
-        throw orphanError(migration);
+      const error = checksOrphans ? await checkKeys(tx) : null;
+      if (error !== null && !passed.has(migration)) {
+        if (error instanceof SqlError) throw orphanError(migration);
+        // With foreign keys off, a file may replace a parent table.
+        if (keys === "either" && migration.keysDoubt === null) throw UNDO;
+        throw new BalsaError(error.code, `${migration.path}: ${error.message}`);
+      }
       await endRequest(tx, migration);
       passed.add(migration);
     }
@@ -79,12 +84,13 @@ async function endRequest(tx: Transaction, { sql }: Migration): Promise<void> {
   if (/defer_foreign_keys/i.test(sql)) await tx.exec("PRAGMA defer_foreign_keys = OFF");
 }
 
-async function hasNewOrphans(tx: Transaction): Promise<boolean> {
+/** Returns the error that a commit would now have because of foreign keys, or null. */
+async function checkKeys(tx: Transaction): Promise<SqlError | BalsaError | null> {
   try {
     await tx.exec(`PRAGMA ${CHECK_ORPHANS}`);
-    return false;
+    return null;
   } catch (error) {
-    if (error instanceof SqlError) return true;
+    if (isStatementError(error)) return error;
     throw error;
   }
 }

@@ -91,8 +91,8 @@ const SPARE_ATTEMPTS = 10;
  * startup:
  * if several instances call it at once, one applies each migration while the others wait.
  *
- * `PRAGMA foreign_keys` in a file works as it does in `db.exec`. A migration fails if it creates
- * orphaned rows.
+ * `PRAGMA foreign_keys = OFF` in a file lasts until a file turns it on again. A migration fails if
+ * it creates orphaned rows.
  * A rebuilt table keeps its AUTOINCREMENT counter.
  *
  * @param database a client, or a connection URL from which a temporary client is created

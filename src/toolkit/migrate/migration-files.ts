@@ -5,6 +5,7 @@
 import { createHash } from "node:crypto";
 import { readdir, readFile, realpath, stat } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
+import { controlOf, ScriptKeys } from "../../model/control-statement.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { foldCase, placedStatements, statementTexts } from "../../model/tokenizer.ts";
 import { messageOf } from "../../std/error-message.ts";
@@ -24,6 +25,8 @@ export interface Migration {
   /** The statements to run, without a down section. */
   readonly sql: string;
   readonly keys: Keys;
+  /** Why the file may expect foreign keys to be on although they start off, or null. */
+  readonly keysDoubt: string | null;
   /**
    * The checksums under which the file may be recorded, starting with the one to record. They
    * ignore comments and whitespace, so those can be edited later. Empty if there is no SQL file.
@@ -61,7 +64,10 @@ const JOURNAL = "meta/_journal.json";
 const BREAKPOINT = /^--> statement-breakpoint/gm;
 /** The files of golang-migrate, Diesel and Flyway, whose drivers leave foreign keys off. */
 const NAMED_WITHOUT_KEYS = /[./]up\.sql$|^V\d[\d._]*__/;
-/** A first statement that only asks for foreign keys, as `normalizedStatements` writes it. */
+const SQLX_DOUBT =
+  "golang-migrate runs a file with this name with foreign keys off, and sqlx with them on";
+/** A first statement that only sets foreign keys, as `normalizedStatements` writes it. */
+const SETS_KEYS = /^pragma\0foreign_keys\0=\0(?:on|off)\0\0/i;
 const KEYS_ON = /^pragma\0foreign_keys\0=\0on\0\0/i;
 /** Bounds the search for merged files, whose cost is quadratic in the number of statements. */
 const HASHED_BYTES_MAX = 4_000_000;
@@ -91,7 +97,17 @@ async function readFolder(folder: string): Promise<MigrationFolder> {
   const unusable: Migration[] = [];
   const refuse = (name: string, entry: string, refusal: string, tool: Tool | null = null) => {
     const path = join(folder, entry);
-    unusable.push({ name, path, sql: "", keys: "on", checksums: [], fileHash: "", tool, refusal });
+    unusable.push({
+      name,
+      path,
+      sql: "",
+      keys: "on",
+      keysDoubt: null,
+      checksums: [],
+      fileHash: "",
+      tool,
+      refusal,
+    });
   };
   for (const entry of entries) {
     const name = nameOf(entry);
@@ -135,7 +151,32 @@ async function readFolder(folder: string): Promise<MigrationFolder> {
   const sorted = [...migrations, ...unusable].sort(
     (one, other) => rankOf(one) - rankOf(other) || (keyOf(one) < keyOf(other) ? -1 : 1),
   );
-  return { migrations: sorted, ignored };
+  return { migrations: withKeysLeftOff(sorted), ignored };
+}
+
+/**
+ * Marks the files after one that leaves foreign keys off. On one connection they would still be
+ * off, but not in a later run. Drizzle ignores the pragma, since it runs all files in a transaction.
+ */
+function withKeysLeftOff(migrations: readonly Migration[]): Migration[] {
+  let keysDoubt: string | null = null;
+  return migrations.map((migration) => {
+    const { name, sql, keys, tool } = migration;
+    if (keys !== "on" || tool?.kind.startsWith("drizzle")) return migration;
+    const marked: Migration =
+      keysDoubt === null || choosesKeys(sql) ? migration : { ...migration, keys: "off", keysDoubt };
+    const script = new ScriptKeys();
+    if (/foreign_keys/i.test(sql))
+      for (const text of statementTexts(sql)) script.note(controlOf(text));
+    if (script.isOff !== null)
+      keysDoubt = script.isOff ? `${name} turns foreign keys off and never on again` : null;
+    return marked;
+  });
+}
+
+function choosesKeys(sql: string): boolean {
+  const [first] = placedStatements(sql);
+  return controlOf(first?.text ?? "").kind === "keys";
 }
 
 function isIgnored(entry: string, name: string, names: readonly string[]): boolean {
@@ -173,10 +214,12 @@ function migrationOf(
   // 0.2.0 recorded the whole file.
   const forms = [...new Set([sql, text])].map((each) => normalizedStatements(each).join(""));
   // An applied file may need this pragma added, to run on a new database as it once did.
-  if (keys !== "on") forms.push(...forms.map((each) => each.replace(KEYS_ON, "")));
+  forms.push(...forms.map((each) => each.replace(keys === "on" ? KEYS_ON : SETS_KEYS, "")));
   return {
     name,
     keys,
+    keysDoubt:
+      keys !== marked && entry.endsWith(".up.sql") && !choosesKeys(sql) ? SQLX_DOUBT : null,
     path: join(folder, entry),
     // Drizzle needs no semicolon before a breakpoint.
     sql: tool === null || tool.kind === "prisma" ? sql : sql.replace(BREAKPOINT, ";$&"),

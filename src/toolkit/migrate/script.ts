@@ -11,10 +11,10 @@ import { drizzleIndexesOf, type Migration } from "./migration-files.ts";
 import { prismaIndexesOf } from "./prisma-schema.ts";
 import { type AddedStatement, nameHistories } from "./rebuilds.ts";
 import { keysOf, type MigrationStatement, statementsOf } from "./statements.ts";
+import { CHECK_DELETIONS, doubtAdvice, KEYS_OFF, keyGuards } from "./unclear-keys.ts";
 
 type StatementError = SqlError | BalsaError;
 
-const KEYS_OFF = "PRAGMA foreign_keys = OFF";
 /** A rebuild by Prisma, Drizzle or Atlas, which lists all indexes that their schema still has. */
 const GENERATED_REBUILD = /-- RedefineTables?\b|CREATE TABLE `(?:__)?new_/;
 const INDEX_COLUMNS =
@@ -101,9 +101,13 @@ export class MigrationScript {
     // off if the file requires it. Statistics cannot be deleted in a request that has both modes.
     const staysOn =
       this.keys === "on" && own.some(({ write }) => write?.table.startsWith("sqlite_stat"));
+    const guarded = keyGuards(this.migration, own);
     this.#steps = [
       ...(this.migration.keys === "on" ? [] : [{ text: KEYS_OFF }]),
-      ...own.flatMap((statement) => [...addedAt(statement.at), statement]),
+      ...own.flatMap((statement) => [
+        ...addedAt(statement.at),
+        ...(guarded.get(statement) ?? [statement]),
+      ]),
       ...(staysOn ? [] : [{ text: KEYS_OFF }]),
       ...addedAt("end"),
     ];
@@ -151,11 +155,18 @@ export class MigrationScript {
    */
   located(error: StatementError, first: number): StatementError {
     const { path, sql } = this.migration;
-    const { at: statementIndex = 0, start } = this.#steps[error.statementIndex - first] ?? {};
+    const { at: statementIndex = 0, start, text } = this.#steps[error.statementIndex - first] ?? {};
     const losses = describeLosses(error.message);
     this.hasLosses = losses !== null;
     if (losses !== null) return new BalsaError("REFUSED", `${path}: ${losses}`);
     const line = start === undefined ? "" : `:${sql.slice(0, start).split("\n").length}`;
+    if (text === CHECK_DELETIONS && error instanceof SqlError) {
+      const problem =
+        "other rows refer to the deleted rows, and may pass to those that the file writes next";
+      return new BalsaError("REFUSED", `${path}${line}: ${problem}${doubtAdvice(this.migration)}`, {
+        statementIndex,
+      });
+    }
     const message = `${path}${line}: ${error.message}${keysAdvice(this.migration, error.code)}`;
     if (error instanceof SqlError) return new SqlError(error.code, message, statementIndex);
     return new BalsaError(error.code, message, { facts: error.facts, statementIndex });
@@ -174,8 +185,10 @@ function withKeysOfTool({ sql, keys }: Migration): MigrationStatement[] {
 }
 
 /** Explains how to get cascades, if a foreign key has failed in a file that runs without them. */
-export function keysAdvice({ keys }: Migration, code: string): string {
+export function keysAdvice(migration: Migration, code: string): string {
+  const { keys, keysDoubt } = migration;
   if (keys === "on" || code !== "SQLITE_CONSTRAINT_FOREIGNKEY") return "";
+  if (keysDoubt !== null) return doubtAdvice(migration);
   const also = keys === "off" ? "" : ", and mark it as running without a transaction";
   const advice = `if it needs their actions, begin it with PRAGMA foreign_keys = ON${also}`;
   return `. A file in this format runs with foreign keys off; ${advice}`;

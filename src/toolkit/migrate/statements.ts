@@ -49,6 +49,7 @@ export interface Write {
   readonly table: string;
   /** Whether it is an INSERT that selects its rows FROM somewhere. */
   readonly isCopy: boolean;
+  readonly isDelete: boolean;
   /** The columns that an INSERT lists or an UPDATE sets, or null if it does not name them. */
   readonly columns: readonly string[] | null;
 }
@@ -114,8 +115,14 @@ function writeOf(text: string): Write | null {
   if (table === undefined) return null;
   const isAssigned = (_: string, at: number) =>
     rest[at + 1] === "=" && /^(?:set|,)$/.test(rest[at - 1] ?? "");
-  if (verb === "update") return { table, isCopy: false, columns: rest.filter(isAssigned) };
-  return { table, isCopy: hasFrom, columns: rest[0] === "(" ? columnsOf(rest) : null };
+  if (verb === "update")
+    return { table, isCopy: false, isDelete: false, columns: rest.filter(isAssigned) };
+  return {
+    table,
+    isCopy: hasFrom,
+    isDelete: verb === "delete",
+    columns: rest[0] === "(" ? columnsOf(rest) : null,
+  };
 }
 
 /** Returns all keywords and identifiers in some SQL, in lower case. */

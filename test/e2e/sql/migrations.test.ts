@@ -739,7 +739,7 @@ test("a large migration with keys on may fire a trigger that deletes a parent", 
 
 test("a check that fails after its script has committed says so", async () => {
   await db.exec(FAMILY);
-  const script = `INSERT INTO log VALUES (1); ${KEYS_OFF}; PRAGMA foreign_key_check(nowhere)`;
+  const script = `INSERT INTO log VALUES (1); ${KEYS_OFF}; PRAGMA foreign_key_check(nowhere); ${KEYS_ON}`;
   await expect(db.exec(script)).rejects.toMatchObject({ outcome: "applied", statementIndex: 2 });
   expect(await count("log")).toBe(1);
 });
@@ -797,7 +797,7 @@ test("a rebuild that relies on a later file runs although a file between them ne
   await addFiles([
     `${ACCOUNTS}; CREATE TABLE owner (id INTEGER PRIMARY KEY); INSERT INTO owner VALUES (1), (2);
      CREATE TABLE pet (owner REFERENCES owner ON DELETE CASCADE); INSERT INTO pet VALUES (1), (2)`,
-    `PRAGMA foreign_keys = OFF; DELETE FROM audit; ${COPY_FIRST}`,
+    `PRAGMA foreign_keys = OFF; DELETE FROM audit; ${COPY_FIRST} ${KEYS_ON}`,
     "DELETE FROM owner WHERE id = 2",
     `${TRIGGER}; ${UNIQUE}`,
   ]);

@@ -19,6 +19,7 @@ import type {
 } from "../../shared/statement/prepared-statement.ts";
 import type { SchemaFacts } from "../../shared/statement/schema-facts.ts";
 import { COUNTED_VERBS } from "../../shared/statement/statement-shape.ts";
+import type { WithCommitted } from "./carried-rows.ts";
 import { KeyChanges } from "./key-changes.ts";
 import { Orphans } from "./orphans.ts";
 
@@ -57,9 +58,6 @@ export interface KeySettings {
   /** Incremented by each pragma that affects how SQLite compiles statements. */
   readonly epoch: number;
 }
-
-/** Calls a function with a second connection, which sees the database as of its last commit. */
-export type WithCommitted = <T>(use: (database: Database) => T) => T;
 
 export class ForeignKeys {
   /** The name of the database for error messages, or null for main. */
@@ -147,9 +145,23 @@ export class ForeignKeys {
     this.#forbidsOrphans = true;
   }
 
-  /** Makes `check` count the rows that DROP TABLE leaves without a parent. */
-  checkDrops(): void {
-    this.#checksDrops ||= this.#settings.current.foreignKeys;
+  /**
+   * Makes `check` count the rows that DROP TABLE leaves without a parent. Call the returned function
+   * after the drop.
+   *
+   * @param isEnforced whether SQLite would have foreign keys on, so that the rows must also keep
+   *   the parent that they had
+   */
+  checkDrop(table: string, isEnforced: boolean, facts: SchemaFacts): (() => void) | null {
+    if (!this.#settings.current.foreignKeys) return null;
+    this.#checksDrops = true;
+    if (!isEnforced || facts.plain) return null;
+    return this.changes.carried.beforeDrop(table, facts.deferrable || this.#isDeferring);
+  }
+
+  /** Records a statement that has run on the leader, if it follows a schema change. */
+  trackRows({ shape }: PreparedStatement): void {
+    this.#changes?.carried.note(shape);
   }
 
   /** Records an INSERT, UPDATE or DELETE on the leader, unless SQLite checks it immediately. */
@@ -259,6 +271,7 @@ export class ForeignKeys {
       const added = this.#newOrphans(orphans, "drops");
       if (added.count > 0) throw orphanedByDrop(added.table);
     }
+    this.changes.carried.check(orphans, this.#withCommitted);
   }
 
   #hasDeferredViolations(): boolean {
@@ -279,12 +292,15 @@ export class ForeignKeys {
     throw new SqlError("SQLITE_CONSTRAINT_FOREIGNKEY", `FOREIGN KEY constraint failed: ${message}`);
   }
 
-  /** See `CHECK_ORPHANS`. @throws SqlError */
+  /** See `CHECK_ORPHANS`. @throws SqlError, or BalsaError REFUSED if rows have another parent */
   checkStage(): void {
-    const { count, table } = this.#newOrphans(new Orphans(this.#database), "writes");
+    if (!this.#settings.current.foreignKeys) return;
+    const orphans = new Orphans(this.#database);
+    const { count, table } = this.#newOrphans(orphans, "writes");
     const reported = this.#reportedOrphans;
     this.#reportedOrphans = count;
     if (count > reported) throw moreOrphans(table);
+    this.changes.carried.check(orphans, this.#withCommitted);
   }
 
   /**

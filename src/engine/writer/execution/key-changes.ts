@@ -8,6 +8,7 @@ import { foldCase, isOperator, nameAt, tokenize, wordOf } from "../../../model/t
 import { isCompileError } from "../../shared/hazards/column-names.ts";
 import { type Instruction, programOf, splitPrograms } from "../../shared/statement/bytecode.ts";
 import type { PreparedStatement } from "../../shared/statement/prepared-statement.ts";
+import { CarriedRows } from "./carried-rows.ts";
 import { type ForeignKey, tableNames } from "./orphans.ts";
 
 /** The tables that may have new references, and those that may have lost referenced rows. */
@@ -38,6 +39,7 @@ const FILLED_KEYS = `
 export class KeyChanges {
   /** Whether keys may still name a table that has been renamed, as with `legacy_alter_table`. */
   renamesOrphan = false;
+  readonly carried: CarriedRows;
   readonly #database: Database;
   readonly #dropped = new Set<string>();
   readonly #bySchema = new Suspects();
@@ -48,6 +50,7 @@ export class KeyChanges {
 
   constructor(database: Database) {
     this.#database = database;
+    this.carried = new CarriedRows(database);
   }
 
   /**
@@ -73,6 +76,7 @@ export class KeyChanges {
       const after = tableNames(this.#database);
       for (const [rowid, name] of before) {
         const newName = after.get(rowid);
+        if (newName !== name) this.carried.move(name, newName);
         if (newName === undefined) {
           this.#dropped.add(name);
           this.#bySchema.parents.add(name);

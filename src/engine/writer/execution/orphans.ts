@@ -14,14 +14,23 @@ export interface ForeignKey {
   readonly from: string[];
   /** The referenced columns. It is empty if they are the parent's primary key. */
   readonly to: string[];
+  /** Whether it has an ON DELETE clause other than NO ACTION. */
+  readonly hasDeleteAction: boolean;
 }
 
-type KeyRow = [child: string, isFirst: bigint, parent: string, from: string, to: string | null];
+type KeyRow = [
+  child: string,
+  isFirst: bigint,
+  parent: string,
+  from: string,
+  to: string | null,
+  onDelete: string,
+];
 
 const KEYS = `
-  SELECT s.name, k.seq = 0, lower(k."table"), k."from", k."to"
+  SELECT s.name, k.seq = 0, lower(k."table"), k."from", k."to", k.on_delete
   FROM main.sqlite_schema s, temp.pragma_foreign_key_list(s.name, 'main') k
-  WHERE s.type = 'table' ORDER BY s.name, k.id, k.seq`;
+  WHERE s.type = 'table' AND instr(lower(s.sql), ?) ORDER BY s.name, k.id, k.seq`;
 /** The index of a primary key may have other collations than its columns. A rowid has no index. */
 const PRIMARY_KEY = `
   SELECT c.name, (
@@ -36,12 +45,19 @@ export class Orphans {
   readonly #tables: ReadonlySet<string>;
   readonly #counts = new Map<ForeignKey, number | null>();
 
-  constructor(database: Database) {
+  /** @param parentName lets it skip tables that cannot refer to the table with this lowercase name */
+  constructor(database: Database, parentName = "") {
     this.#database = database;
     this.#tables = new Set(tableNames(database).values());
-    const rows = database.prepare<[], KeyRow>(KEYS).raw().all();
-    for (const [child, isFirst, parent, from, to] of rows) {
-      if (isFirst) this.keys.push({ child, parent, from: [], to: [] });
+    // In the schema, a quote in a name may be doubled.
+    const [unquoted] = parentName.split(/["'`]/);
+    const rows = database
+      .prepare<unknown[], KeyRow>(KEYS)
+      .raw()
+      .all(unquoted || "references");
+    for (const [child, isFirst, parent, from, to, onDelete] of rows) {
+      const hasDeleteAction = onDelete !== "NO ACTION";
+      if (isFirst) this.keys.push({ child, parent, from: [], to: [], hasDeleteAction });
       this.keys.at(-1)?.from.push(from);
       if (to !== null) this.keys.at(-1)?.to.push(to);
     }
@@ -72,6 +88,12 @@ export class Orphans {
     const isSet = from.map((column) => `${quoteName(column)} NOT NULL`).join(" AND ");
     const rows = this.#database.prepare(`SELECT 1 FROM main.${quoteName(child)} WHERE ${isSet}`);
     return rows.get() !== undefined;
+  }
+
+  /** Returns the lowercase names of the columns that a key refers to. */
+  parentColumns({ parent: table, to }: ForeignKey): string[] {
+    if (to.length > 0) return to.map(foldCase);
+    return this.#database.prepare<object, string>(PRIMARY_KEY).pluck().all({ table }).map(foldCase);
   }
 
   /** @throws SQLite's error if a key of the table does not match its parent */
@@ -111,7 +133,8 @@ export function tableNames(database: Database): Map<bigint, string> {
   return new Map(database.prepare<[], [bigint, string]>(tables).raw().all());
 }
 
-function orNull<T>(run: () => T): T | null {
+/** Returns null if a statement does not compile. */
+export function orNull<T>(run: () => T): T | null {
   try {
     return run();
   } catch (error) {

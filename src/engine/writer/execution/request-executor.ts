@@ -6,7 +6,6 @@
  */
 
 import type { Database, Statement } from "better-sqlite3";
-import { controlOf, ScriptKeys } from "../../../model/control-statement.ts";
 import { BalsaError, failure, toFailure } from "../../../model/errors.ts";
 import type { Limits } from "../../../model/limits.ts";
 import { CHECK_ORPHANS } from "../../../model/pragma.ts";
@@ -83,18 +82,16 @@ import {
   optimizeKindOf,
   StatisticsDemand,
 } from "../request/statistics-demand.ts";
+import type { WithCommitted } from "./carried-rows.ts";
 import { DroppedTables, droppedTable } from "./drop-table.ts";
 import {
-  clusterWide,
   deferralOf,
-  dependsOnKeys,
   ForeignKeys,
   isForeignKeyError,
   type KeySettings,
   keysNeededOff,
   mayBeCausedByKeys,
   showsKeys,
-  type WithCommitted,
 } from "./foreign-keys.ts";
 import { isLegacyRename, markLegacyAlters, withLegacyAlter } from "./legacy-alter.ts";
 import {
@@ -104,6 +101,7 @@ import {
   SchemaEditor,
   schemaNotWritable,
 } from "./schema-editor.ts";
+import { markKeys } from "./script-keys.ts";
 import { SingleWriteFastPath } from "./single-write-fast-path.ts";
 import { WriteValidator } from "./write-validator.ts";
 
@@ -473,22 +471,9 @@ export class RequestExecutor {
     return steps.some(dropsTable) && !this.#schema.facts.plain;
   }
 
-  /** Annotates each statement with the `PRAGMA foreign_keys` value in effect at that point. */
   #withKeys({ connection }: BoundBatch, steps: readonly RequestStep[]): RequestStep[] {
-    const script = new ScriptKeys();
-    return steps.map((step, statementIndex) => {
-      script.note(controlOf(step.text));
-      if (dropsTable(step)) return { ...step, isCheckedDrop: script.isOff === false };
-      if (!dependsOnKeys(step.classified) && !isLegacyRename(step)) return step;
-      if (script.isOff === null) return { ...step, keys: connection?.keys ?? "default" };
-      if (!script.isOff && !this.keys.areOn) {
-        throw clusterWide(
-          { name: "foreign_keys", value: "on", statementIndex },
-          this.keys.databaseName,
-        );
-      }
-      return { ...step, keys: script.isOff ? "off" : "default" };
-    });
+    this.#validator?.beforeKeySwitches(steps, connection);
+    return markKeys(steps, connection, this.keys);
   }
 
   #needsOwnTransaction(
@@ -665,10 +650,11 @@ export class RequestExecutor {
     }
     const table = droppedTable(step.classified.shape);
     if (table === null) return this.#runStatement(step, progress);
-    this.#validator?.beforeDrop(progress, step.isCheckedDrop === true);
+    const afterDrop = this.#validator?.beforeDrop(table, step, this.#schema.facts, progress);
     progress.changedSchema = true;
     const run = () => this.#runStatement(step, progress);
     if (this.#dropped.drop(table, this.keys.areOn, run)) this.keys.noteUncounted();
+    afterDrop?.();
   }
 
   #editSchema(step: RequestStep, progress: RequestProgress): void {

@@ -53,7 +53,9 @@ import {
   readsInternalRowid,
   readsLocalRows,
 } from "../request/request-outcome.ts";
+import type { RequestStep } from "../request/request-steps.ts";
 import { actionForbidden, type ForeignKeys, keysNeededOff, showsKeys } from "./foreign-keys.ts";
+import { refuseUnusedOff } from "./script-keys.ts";
 
 /**
  * Checks a statement that has run, given the rows that it changed directly and the schema after it.
@@ -85,6 +87,14 @@ export class WriteValidator {
     this.#parts.keys.forbidNewOrphans(connection, isMixed);
   }
 
+  /** Call this before a request that sets `PRAGMA foreign_keys`. */
+  beforeKeySwitches(steps: readonly RequestStep[], connection: ConnectionState | undefined): void {
+    const { keys } = this.#parts;
+    // A libSQL stream keeps the value itself.
+    if (steps.length > 1 && keys.areOn && (connection?.keys ?? "default") === "default")
+      refuseUnusedOff(steps, keys.databaseName);
+  }
+
   /** Also sets `progress.localRows` if the statement's rows may differ between nodes. */
   beforeStatement(
     prepared: PreparedStatement,
@@ -112,6 +122,7 @@ export class WriteValidator {
     const trackSchema = isSchemaChange ? keys.changes.beforeSchemaChange(prepared) : null;
     return (changes, after) => {
       trackSchema?.();
+      keys.trackRows(prepared);
       checkKeyActions?.(changes);
       if (unsafe !== null) refuseUnsafeSecureDelete(database, unsafe);
       if (!isSchemaChange) return;
@@ -144,11 +155,19 @@ export class WriteValidator {
     );
   }
 
-  /** Call this before DROP TABLE. `isScriptOn` is true if its script has turned foreign keys on. */
-  beforeDrop({ keys: mode }: RequestProgress, isScriptOn: boolean): void {
+  /** Call this before DROP TABLE, and the function that it returns afterward. */
+  beforeDrop(
+    table: string,
+    { scriptKeys }: RequestStep,
+    facts: SchemaFacts,
+    { keys: mode, transaction }: RequestProgress,
+  ): (() => void) | null {
     const { keys } = this.#parts;
     const mayBeOff = mode === "off" || keys.forbidsActions(mode, this.user);
-    if (isScriptOn || !mayBeOff) keys.checkDrops();
+    if (scriptKeys !== "on" && mayBeOff) return null;
+    // A request may run without foreign keys because of a pragma that follows the drop.
+    const isEnforced = transaction === null ? scriptKeys !== "off" : keys.areOn;
+    return keys.checkDrop(table, isEnforced, facts);
   }
 
   /** Such a statement leaves the REFERENCES clauses unchanged only if foreign keys are off. */

@@ -29,8 +29,8 @@ export interface RequestStep {
    * that affects this step.
    */
   readonly keys?: ConnectionKeys;
-  /** Set for a DROP TABLE that follows `PRAGMA foreign_keys = ON` in its request. */
-  readonly isCheckedDrop?: boolean;
+  /** Set for a DROP TABLE that follows `PRAGMA foreign_keys` in its request. */
+  readonly scriptKeys?: "on" | "off";
   /** Set for an ALTER TABLE under `PRAGMA legacy_alter_table = ON`. */
   readonly isLegacyAlter?: boolean;
 }

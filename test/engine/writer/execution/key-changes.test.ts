@@ -11,6 +11,7 @@ import {
 } from "../../support/engine-harness.ts";
 
 const OFF = "PRAGMA foreign_keys = OFF";
+const ON = "PRAGMA foreign_keys = ON";
 const rebuild = (table: string, columns: string, where = "1") => `
   CREATE TABLE next (${columns}); INSERT INTO next SELECT * FROM ${table} WHERE ${where};
   DROP TABLE ${table}; ALTER TABLE next RENAME TO ${table}`;
@@ -60,7 +61,7 @@ test.each<[string, string[]]>([
   "a request with foreign keys off checks only the keys that it affects, once (%#)",
   (sql, keys) => {
     const leader = shop();
-    expect(scansDuring(() => leader.exec(`${OFF}; ${sql}`))).toEqual(keys);
+    expect(scansDuring(() => leader.exec(`${OFF}; ${sql}; ${ON}`))).toEqual(keys);
     expectSameOnFollowers(leader);
   },
 );
@@ -100,7 +101,9 @@ test.each([
   `DELETE FROM product; ${manyWrites}`,
 ])("a request with foreign keys off fails if it breaks a key (%#)", (sql) => {
   const leader = shop();
-  expect(failureOf(leader.script(`${OFF}; ${sql}`)).code).toBe("SQLITE_CONSTRAINT_FOREIGNKEY");
+  expect(failureOf(leader.script(`${OFF}; ${sql}; ${ON}`)).code).toBe(
+    "SQLITE_CONSTRAINT_FOREIGNKEY",
+  );
 });
 
 test.each([

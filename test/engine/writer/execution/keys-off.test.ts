@@ -349,6 +349,32 @@ test("foreign_keys = OFF is rejected as a standalone statement and has no effect
   leader.transact("commit");
 });
 
+test.each([
+  `PRAGMA journal_mode = WAL; ${OFF}`,
+  `SELECT 1; ${OFF}; CREATE TABLE IF NOT EXISTS z (a); PRAGMA foreign_keys`,
+  `DELETE FROM note; ${OFF}; ${OFF}`,
+])("%s is refused, because its pragma can only be meant for later requests", (script) => {
+  const leader = boxes();
+  const message = expect.stringContaining("later writes would still cascade");
+  const refusal = { code: "REFUSED", message, statementIndex: 1 };
+  expect(failureOf(leader.script(script))).toMatchObject(refusal);
+  expect(failureOf(leader.batch(script.split(";").map((sql) => ({ sql }))))).toMatchObject(refusal);
+  expect(notes(leader)).toBe(2);
+  leader.set("foreign_keys", "off");
+  expect(leader.script(script).kind).not.toBe("failure");
+});
+
+test.each([
+  `${OFF}; BEGIN TRANSACTION; CREATE TABLE z (a); COMMIT`,
+  `${OFF}; CREATE TABLE z (a); INSERT INTO z VALUES (1); ${OFF}`,
+  `${OFF}; DROP TABLE IF EXISTS z`,
+  `${OFF}; CREATE TABLE z (a); ${ON}`,
+])("%s is accepted, because it uses its pragma or sets it back", (script) => {
+  const leader = boxes();
+  leader.exec(script);
+  expectSameOnFollowers(leader);
+});
+
 test("a PRAGMA that changes nothing is accepted everywhere", () => {
   const leader = boxes();
   for (const sql of [ON, "PRAGMA recursive_triggers = 0", "PRAGMA defer_foreign_keys = ON"]) {
