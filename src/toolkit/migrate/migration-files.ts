@@ -156,7 +156,7 @@ async function readFolder(folder: string): Promise<MigrationFolder> {
 
 /**
  * Marks the files after one that leaves foreign keys off. On one connection they would still be
- * off, but not in a later run. Drizzle ignores the pragma, since it runs all files in a transaction.
+ * off, but not in a later run. Drizzle ignores the pragma, since it runs in a transaction.
  */
 function withKeysLeftOff(migrations: readonly Migration[]): Migration[] {
   let keysDoubt: string | null = null;

@@ -173,7 +173,7 @@ function createdAs({ verb, text }: StatementShape): string | null {
   return wordOf(text, tokens[at]) === "as" ? nameAt(text, tokens[at - 1]) : null;
 }
 
-/** Whether rows have passed from `origin` to `table` with their keys, directly or by other tables. */
+/** Whether rows have passed from `origin` to `table` with their keys, directly or indirectly. */
 function isCopy(table: Table, origin: Table, keys: ReadonlySet<string>, seen: Set<Table>): boolean {
   if (table === origin) return true;
   if (seen.has(table)) return false;

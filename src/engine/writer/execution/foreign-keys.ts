@@ -146,8 +146,8 @@ export class ForeignKeys {
   }
 
   /**
-   * Makes `check` count the rows that DROP TABLE leaves without a parent. Call the returned function
-   * after the drop.
+   * Makes `check` count the rows that DROP TABLE leaves without a parent. Call the returned
+   * function after the drop.
    *
    * @param isEnforced whether SQLite would have foreign keys on, so that the rows must also keep
    *   the parent that they had

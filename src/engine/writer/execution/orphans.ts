@@ -45,7 +45,7 @@ export class Orphans {
   readonly #tables: ReadonlySet<string>;
   readonly #counts = new Map<ForeignKey, number | null>();
 
-  /** @param parentName lets it skip tables that cannot refer to the table with this lowercase name */
+  /** @param parentName skips the tables that cannot refer to this lowercase name */
   constructor(database: Database, parentName = "") {
     this.#database = database;
     this.#tables = new Set(tableNames(database).values());

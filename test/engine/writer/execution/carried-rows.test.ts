@@ -1,4 +1,4 @@
-/** Tests that child rows never pass to the rows of an unrelated table that replaces their parent. */
+/** Tests that child rows never pass to an unrelated table that replaces their parent. */
 
 import Sqlite from "better-sqlite3";
 import { expect, test } from "vitest";
