@@ -4,7 +4,7 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { types } from "node:util";
 import { promiseHooks } from "node:v8";
 import { nextTurn } from "../../std/timers.ts";
-import type { OuterReadGuard } from "../tracking/transaction-scope.ts";
+import { awaited, awaitedWith, type OuterReadGuard } from "../tracking/transaction-scope.ts";
 import { untilCallsArrive } from "../transaction/open-calls.ts";
 
 const callbacks = new AsyncLocalStorage<OuterReadGuard>();
@@ -22,17 +22,24 @@ export function runAsCallback<T>(guard: OuterReadGuard | undefined, run: () => T
   return callbacks.run(guard, run);
 }
 
-/** Like `runAsCallback`, for the code that awaits the start of a transaction without a callback. */
+/**
+ * Like `runAsCallback`, for the code that awaits the start of a transaction without a callback.
+ * @param guardsReads whether that code's reads outside the transaction follow `noteOuterRead`. With
+ *   SQLite they would wait forever, unless they have a connection of their own.
+ */
 export async function resumeAsCallback<T>(
   begun: Promise<T>,
   guardOf: (transaction: T) => Promise<OuterReadGuard | undefined> | OuterReadGuard | undefined,
+  guardsReads = false,
 ): Promise<T> {
   exposeAwaits();
   const transaction = await begun;
   const guard = await guardOf(transaction);
   if (guard === undefined || callbacks.getStore() === guard) return transaction;
   watch(guard);
-  await resumeWith(callbacks, guard);
+  await nextTurn();
+  enterMicrotasks(callbacks, guard);
+  if (guardsReads) enterMicrotasks(awaited, awaitedWith(guard));
   return transaction;
 }
 
@@ -45,10 +52,15 @@ export function expectContinuation(callback: unknown): void {
  * Like `resumeAsCallback`, for a callback that passes its transaction on, as to a promise's
  * `resolve`. Call it at the start of a turn, with the result of the callback.
  */
-export function continueAsCallback<T>(guard: OuterReadGuard | undefined, result: T): T {
+export function continueAsCallback<T>(
+  guard: OuterReadGuard | undefined,
+  result: T,
+  guardsReads = false,
+): T {
   if (guard === undefined || typeof Object(result).then === "function") return result;
   watch(guard);
   enterMicrotasks(callbacks, guard);
+  if (guardsReads) enterMicrotasks(awaited, awaitedWith(guard));
   return result;
 }
 

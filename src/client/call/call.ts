@@ -111,7 +111,8 @@ export abstract class Call implements Carried {
   // The constructor assigns the fields, because V8 defines class fields very slowly once a process
   // has used more than four subclasses.
   declare readonly owner: CallOwner;
-  declare readonly startedAt: number;
+  /** When the call was issued, or when its wait for `after` ended. */
+  declare startedAt: number;
   declare readonly deadlineMs: number;
   declare readonly signal: AbortSignal | undefined;
   declare readonly writeOptions: WriteOptions | undefined;
@@ -153,6 +154,10 @@ export abstract class Call implements Carried {
   declare isReplay: boolean;
   /** Whether a read must be linearizable, regardless of the consistency that its caller chose. */
   declare needsLatest: boolean;
+  /** A promise that must resolve before the call is sent, or null. */
+  declare after: Promise<unknown> | null;
+  /** Resolves the promise of `untilEnd`. */
+  declare onEnd: (() => void) | null;
 
   constructor(owner: CallOwner, terms: CallTerms) {
     this.owner = owner;
@@ -180,6 +185,8 @@ export abstract class Call implements Carried {
     this.isPinned = false;
     this.isReplay = false;
     this.needsLatest = false;
+    this.after = null;
+    this.onEnd = null;
   }
 
   /** Builds the request for the current attempt. */
@@ -196,9 +203,14 @@ export abstract class Call implements Carried {
     return undefined;
   }
 
-  /** A promise that must resolve before the call is sent, or null. */
-  get after(): Promise<void> | null {
-    return null;
+  /** Called when `after` has resolved. */
+  resume(now: number): void {
+    this.startedAt = now;
+  }
+
+  /** Resolves when later calls can no longer affect the result. It may be called only once. */
+  untilEnd(): Promise<void> | null {
+    return this.settled ? null : new Promise((resolve) => (this.onEnd = resolve));
   }
 
   /** The consistency of a read, or null for a write. */

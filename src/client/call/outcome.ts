@@ -32,7 +32,11 @@ export function refusalError(call: Call, failure: Failure): BalsaError | SqlErro
  */
 export function deadlineError(call: Call, unavailable: BalsaError | null): BalsaError {
   const last = (call.attempts === 0 ? unavailable : null) ?? call.lastFailure;
-  const waited = `after ${Math.round(Math.min(call.deadlineMs, call.deadline - call.startedAt))} ms`;
+  const waitedMs =
+    call.after === null
+      ? Math.min(call.deadlineMs, call.deadline - call.startedAt)
+      : call.deadlineMs;
+  const waited = `after ${Math.round(waitedMs)} ms`;
   const outcome = isOpen(call) ? "unknown" : "not-applied";
   if (last === null) {
     const message = `no response ${waited}${consequence(call)}`;

@@ -36,7 +36,7 @@ export interface ReadTerms extends CallTerms {
 export abstract class ReadCall extends Call {
   readonly kind = "read";
   readonly consistency: Consistency;
-  protected readonly terms: ReadTerms;
+  protected terms: ReadTerms;
   /** Set by the first response. */
   served: Served | null = null;
   /** How long the current attempt may wait on its node, or undefined for no limit. */
@@ -56,10 +56,15 @@ export abstract class ReadCall extends Call {
     super(owner, terms);
     this.terms = terms;
     this.consistency = terms.request.consistency;
+    this.after = terms.after;
   }
 
-  override get after(): Promise<void> | null {
-    return this.terms.after;
+  /** A session read must also see the writes that it has waited for. */
+  override resume(now: number): void {
+    super.resume(now);
+    if (this.consistency !== "session") return;
+    const atLeast = Math.max(this.request.atLeast, this.owner.seenIndex);
+    this.terms = { ...this.terms, request: { ...this.request, atLeast } };
   }
 
   get request(): ReadTerms["request"] {
@@ -279,6 +284,11 @@ export class RowStream extends ReadCall implements AsyncIterableIterator<Row, un
     return false;
   }
 
+  /** The first row pins the snapshot. */
+  override untilEnd(): Promise<void> | null {
+    return this.#hasDelivered ? null : super.untilEnd();
+  }
+
   [Symbol.asyncIterator](): this {
     return this;
   }
@@ -325,6 +335,7 @@ export class RowStream extends ReadCall implements AsyncIterableIterator<Row, un
       if (row === undefined) break;
       this.#waiters.shift()?.resolve({ value: row, done: false });
     }
+    if (this.#hasDelivered) this.onEnd?.();
     if (this.#state === "over") this.#endWaiters();
     else if (this.#waiters.length === 0) this.deadline = Number.POSITIVE_INFINITY;
     else {

@@ -46,6 +46,7 @@ import {
 import { ANSWER_MS_MAX, type Carried } from "../call/call.ts";
 import { LeaseWitness } from "../call/lease-witness.ts";
 import { FATAL_CODES, pauseMs } from "../call/retry.ts";
+import { inOwnTurn } from "../tracking/turns.ts";
 import { callUnary, openChannel, STREAM_OPTIONS } from "./channel.ts";
 import { ReadProber } from "./read-prober.ts";
 
@@ -437,8 +438,8 @@ export class Connection {
   #schedule(): void {
     if (this.#flushScheduled || this.#state !== "ready") return;
     this.#flushScheduled = true;
-    // Send all requests from this turn in one frame, before more responses are delivered.
-    if (this.#inbox.length > 0) nextTick(flushConnection, this);
+    // Send one frame once all answered callers have resumed, before more responses are delivered.
+    if (this.#inbox.length > 0) inOwnTurn(() => flushConnection(this));
     else setImmediate(flushConnection, this);
   }
 

@@ -33,7 +33,13 @@ import {
 } from "../call/call.ts";
 import { Deadlines, type DeadlinesOwner } from "../call/deadlines.ts";
 import { cancelledError, closedError, deadlineError } from "../call/outcome.ts";
-import { AllRowsCall, FirstRowCall, type ReadTerms, RowStream } from "../call/read-call.ts";
+import {
+  AllRowsCall,
+  FirstRowCall,
+  type ReadCall,
+  type ReadTerms,
+  RowStream,
+} from "../call/read-call.ts";
 import {
   type BeginEvents,
   IdempotentCall,
@@ -64,8 +70,9 @@ import {
   outsideScopes,
   refuseInside,
 } from "../tracking/transaction-scope.ts";
+import { TurnOrder } from "../tracking/turn-order.ts";
 import { SessionOpener } from "../write-order/session-opener.ts";
-import { WriteQueues } from "../write-order/write-queue.ts";
+import { discardIdle, WriteQueues } from "../write-order/write-queue.ts";
 import { awaitArchived } from "./await-archived.ts";
 import { BLOB_TABLES } from "./blob-tables.ts";
 import type { LocalNode } from "./local-node.ts";
@@ -145,6 +152,7 @@ export class Client implements CallOwner, DeadlinesOwner {
     openSession: (queue, deadline, first) => this.#sessions.openSession(queue, deadline, first),
     send: (call) => this.send(call),
   });
+  readonly #orders = new Map<string, TurnOrder>();
   /** A function for each live query that ends it. */
   readonly watches = new Set<() => void>();
   readonly #attempts = new FailedAttempts({
@@ -197,6 +205,17 @@ export class Client implements CallOwner, DeadlinesOwner {
     if (index > this.#seen.index) this.#seen.index = index;
   }
 
+  /** Returns the order of the calls to a database. Do not keep it, because it may be replaced. */
+  orderOf(options: ResolvedCallOptions): TurnOrder {
+    const name = databaseNameOf(options);
+    let order = this.#orders.get(name);
+    if (order !== undefined) return order;
+    discardIdle(this.#orders);
+    order = new TurnOrder();
+    this.#orders.set(name, order);
+    return order;
+  }
+
   // --- requests ----------------------------------------------------------------------------------
 
   /**
@@ -222,11 +241,18 @@ export class Client implements CallOwner, DeadlinesOwner {
 
   #write(batch: Uint8Array, options: ResolvedCallOptions): Promise<ExecuteResponse> {
     // The catalog has its own sessions, so that it can be changed while main is out of service.
-    const own = isCatalogChange(batch)
-      ? { ...options, writeOptions: { database: CATALOG } }
-      : options;
+    const isCatalog = isCatalogChange(batch);
+    const own = isCatalog ? { ...options, writeOptions: { database: CATALOG } } : options;
     const terms = termsOf(batch, own, this.#withZone(own.writeOptions));
-    return this.#submit(new WriteCall(this, terms, batch)).promise;
+    const call = new WriteCall(this, terms, batch);
+    // A tracked call has already waited for its place.
+    if (!isCatalog && options.tracker === undefined) {
+      const order = this.orderOf(options);
+      const turn = order.current();
+      call.after = order.beforeWrite(turn);
+      turn.writes.add(call);
+    }
+    return this.#submit(call).promise;
   }
 
   #withZone(options: WriteOptions | undefined): WriteOptions | undefined {
@@ -321,7 +347,24 @@ export class Client implements CallOwner, DeadlinesOwner {
   /** Executes an encoded balsa.v1.Statement as a read and collects all rows. */
   read(statement: Uint8Array, options: ResolvedCallOptions): AllRowsCall {
     const { resultBytes } = this.options.limits;
-    return this.#submit(new AllRowsCall(this, this.#readTerms(statement, options), resultBytes));
+    const call = new AllRowsCall(this, this.#readTerms(statement, options), resultBytes);
+    return this.#submitRead(call, options);
+  }
+
+  /** Submits a read at its place in the turn's order. */
+  #submitRead<C extends ReadCall>(
+    call: C,
+    options: ResolvedCallOptions,
+    refused: BalsaError | null = null,
+  ): C {
+    if (options.tracker !== undefined || call.consistency === "stale")
+      return this.#submit(call, undefined, refused);
+    const turn = this.orderOf(options).current();
+    const writes = turn.beforeRead();
+    if (writes !== null) call.after = Promise.all([call.after, writes]);
+    this.#submit(call, undefined, refused);
+    if (!call.settled) turn.reads.add(call);
+    return call;
   }
 
   /** Like `read`, with another kind of call, or with further fields in the request. */
@@ -355,13 +398,13 @@ export class Client implements CallOwner, DeadlinesOwner {
   /** Executes an encoded balsa.v1.Statement as a read and returns the first row. */
   readFirst(statement: Uint8Array, options: ResolvedCallOptions): Promise<Row | undefined> {
     const { resultBytes } = this.options.limits;
-    return this.#submit(new FirstRowCall(this, this.#readTerms(statement, options), resultBytes))
-      .promise;
+    const call = new FirstRowCall(this, this.#readTerms(statement, options), resultBytes);
+    return this.#submitRead(call, options).promise;
   }
 
   stream(statement: Uint8Array, options: ResolvedCallOptions): RowStream {
     const refusal = this.#refusal(options);
-    const start = (stream: RowStream) => this.#submit(stream, undefined, refusal);
+    const start = (stream: RowStream) => this.#submitRead(stream, options, refusal);
     return new RowStream(this, this.#readTerms(statement, options), start);
   }
 
@@ -489,23 +532,28 @@ export class Client implements CallOwner, DeadlinesOwner {
     const refusal = refused ?? this.#admit(call);
     if (refusal !== null) {
       call.settled = true;
+      call.after?.catch(() => {});
       call.fail(refusal);
       return call;
     }
     count(call, 1);
     this.#deadlines.add(call);
-    if (isQueued(call) && call.session === null) this.#writes.of(call).add(call);
-    else if (call.after === null) this.#start(call);
+    if (call.after === null) this.#start(call);
     else
       call.after.then(
-        () => call.settled || this.#start(call),
+        () => {
+          if (call.settled) return;
+          call.resume(performance.now());
+          this.#start(call);
+        },
         (error: BalsaError) => call.settled || this.#fail(call, error),
       );
     return call;
   }
 
   #start(call: Call): void {
-    if (this.local === null || call.link !== this.routes.home) this.#dispatch(call);
+    if (isQueued(call) && call.session === null) this.#writes.of(call).add(call);
+    else if (this.local === null || call.link !== this.routes.home) this.#dispatch(call);
     else this.local.serve(call, () => this.#dispatch(call));
   }
 
@@ -577,6 +625,7 @@ export class Client implements CallOwner, DeadlinesOwner {
   #settle(call: Call): void {
     if (call.settled) return;
     call.settled = true;
+    call.onEnd?.();
     count(call, -1);
     this.#deadlines.remove(call);
     currentLink(call).parked.delete(call);

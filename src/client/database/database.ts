@@ -31,6 +31,7 @@ import { type Procedures, proceduresOf } from "../statement/procedures.ts";
 import { Query, type SqlTag, tagOf } from "../statement/query.ts";
 import { decodeResults, Statement, toExecResult } from "../statement/statement.ts";
 import { observe } from "../tracking/diagnostics.ts";
+import type { TurnOrder } from "../tracking/turn-order.ts";
 import { LargeScript } from "../transaction/large-script.ts";
 import { runTransaction } from "../transaction/run-transaction.ts";
 import type { Transaction } from "../transaction/transaction.ts";
@@ -276,6 +277,11 @@ export class Database {
   /** The name of the database that this view uses, which is "main" by default. */
   get databaseName(): string {
     return databaseNameOf(this.#options);
+  }
+
+  /** The order of this database's calls, which the adapters share. @internal */
+  get turnOrder(): TurnOrder {
+    return this.#client.orderOf(this.#options);
   }
 
   /** Creates, lists and drops the cluster's named databases. */

@@ -1,11 +1,12 @@
 /**
- * Orders concurrent calls on a single SQLite connection. See
+ * Orders concurrent calls on a single SQLite connection. It adds to the order within a turn
+ * (turn-order.ts) that a read waits for the connection's writes of earlier turns. See
  * docs/SQL.md#the-order-of-concurrent-calls.
  */
 
-import { nextTick, nextTurn, queueMicrotask, setImmediate } from "../../std/timers.ts";
+import { nextTurn, setImmediate } from "../../std/timers.ts";
 import { withResolvers } from "../../std/with-resolvers.ts";
-import { isInTransaction } from "./transaction-scope.ts";
+import type { Turn, TurnOrder } from "./turn-order.ts";
 
 /**
  * A snapshot is a read-only transaction. A batch of reads is sent like a write, but its result is
@@ -26,14 +27,9 @@ class Pending {
   }
 }
 
-/**
- * The calls issued during one event loop callback and its microtasks, such as the calls in a
- * `Promise.all`.
- */
-interface Turn {
-  readonly reads: Pending;
-  /** Includes transactions. */
-  readonly writes: Pending;
+/** The owner of the order within a turn, such as a `Database`. */
+export interface SharedOrder {
+  readonly turnOrder: TurnOrder;
 }
 
 export class CallOrder {
@@ -54,18 +50,20 @@ export class CallOrder {
    * transaction.
    */
   readonly #unblockedWrites = new Pending();
-  /** Writes that have not been sent yet. Once they are sent, the session preserves their order. */
-  readonly #unsentWrites = new Pending();
   readonly #allTransactions = new Pending();
   /**
    * For each transaction that has not sent anything yet, the function that sends its begin request,
    * oldest first.
    */
   readonly #unopened = new Set<() => void>();
-  #turn: Turn | null = null;
+  readonly #shared: SharedOrder;
   #pragma: Promise<void> | null = null;
   #transactions = 0;
   #running = 0;
+
+  constructor(shared: SharedOrder) {
+    this.#shared = shared;
+  }
 
   /**
    * Executes a pragma. Later calls wait for it and for one more event loop turn, so that a query
@@ -86,7 +84,7 @@ export class CallOrder {
    *   that sends the call
    */
   async run<T>(kind: CallKind, prepare: () => () => Promise<T>): Promise<T> {
-    const turn = this.#currentTurn();
+    const turn = this.#shared.turnOrder.current();
     while (this.#pragma !== null) await this.#pragma;
     this.#running += 1;
     if (kind === "transaction") this.#transactions += 1;
@@ -104,8 +102,7 @@ export class CallOrder {
       return await result;
     } finally {
       if (kind === "transaction") this.#transactions -= 1;
-      // Responses arrive in batches. If their callers resumed in the same turn, their next calls
-      // would wait for each other.
+      // An ORM may defer a call to the next tick, which is the turn of the next response's caller.
       if (this.#running > 1) await nextTurn();
       this.#running -= 1;
     }
@@ -148,7 +145,7 @@ export class CallOrder {
    */
   #read<T>(turn: Turn, send: () => Promise<T>): Promise<T> {
     const { ended } = this.#transactions === 0 ? this.#writes : this.#unblockedWrites;
-    let blocked: Promise<unknown> | null = isInTransaction() ? null : turn.writes.ended;
+    let blocked: Promise<unknown> | null = turn.beforeRead();
     if (this.guardRead !== null && this.#transactions > 0 && (blocked ?? this.#writes.ended))
       blocked = this.guardRead(Promise.all([blocked, this.#writes.ended]));
     return ended === null && blocked === null ? send() : Promise.all([ended, blocked]).then(send);
@@ -159,24 +156,8 @@ export class CallOrder {
       if (kind !== "transaction") this.#openBefore(null);
       return run();
     };
-    const reads = kind === "readBatch" ? null : turn.reads.ended;
-    if (reads === null && this.#unsentWrites.ended === null) return send();
-    const ready = Promise.all([reads, this.#unsentWrites.ended]);
-    const result = ready.then(send);
-    this.#unsentWrites.add(ready);
-    return result;
-  }
-
-  #currentTurn(): Turn {
-    if (this.#turn !== null) return this.#turn;
-    this.#turn = { reads: new Pending(), writes: new Pending() };
-    // A `nextTick` callback scheduled from a microtask runs after all microtasks.
-    queueMicrotask(() => {
-      nextTick(() => {
-        this.#turn = null;
-      });
-    });
-    return this.#turn;
+    const ready = this.#shared.turnOrder.beforeWrite(kind === "readBatch" ? null : turn);
+    return ready === null ? send() : ready.then(send);
   }
 }
 

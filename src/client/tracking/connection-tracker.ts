@@ -9,11 +9,15 @@ import { BalsaError, SqlError } from "../../model/errors.ts";
 import { LEGACY_ALTER } from "../../model/pragma.ts";
 import { lastValuesOf, type Rowid } from "../../wire/result-codec.ts";
 import { withConnection } from "../../wire/statement-codec.ts";
-import { type CallKind, CallOrder } from "./call-order.ts";
+import { type CallKind, CallOrder, type SharedOrder } from "./call-order.ts";
 import type { StepRowids } from "./rowids.ts";
+import { TurnOrder } from "./turn-order.ts";
 
 /** The state of a newly opened connection. */
 const OPENED: ConnectionState = { rowid: 0n, changes: 0, keys: "default" };
+
+/** A fork uses the order of its parent instead. */
+const UNUSED: SharedOrder = { turnOrder: new TurnOrder() };
 
 /** The latest values, and the calls that may change them. */
 interface History {
@@ -50,7 +54,11 @@ export class ConnectionTracker {
   #parent: ConnectionTracker | null = null;
   #number = 0;
 
-  constructor({ rowid, changes, keys }: ConnectionState = OPENED) {
+  /** @param shared is the client, unless the connection is independent of the client's others */
+  constructor(
+    { rowid, changes, keys }: ConnectionState = OPENED,
+    shared: SharedOrder = { turnOrder: new TurnOrder() },
+  ) {
     this.#sharedKeys = { keys, fork: 0, next: null };
     const exact = rowid ?? 0n;
     this.#history = {
@@ -63,7 +71,7 @@ export class ConnectionTracker {
       running: 0,
       writing: 0,
       forks: 0,
-      order: new CallOrder(),
+      order: new CallOrder(shared),
     };
   }
 
@@ -72,7 +80,7 @@ export class ConnectionTracker {
    * `keys`.
    */
   fork(): ConnectionTracker {
-    const fork = new ConnectionTracker();
+    const fork = new ConnectionTracker(OPENED, UNUSED);
     fork.#history = this.#history;
     fork.#sharedKeys = this.#sharedKeys;
     fork.#parent = this;

@@ -37,6 +37,19 @@ interface Scope {
 }
 
 const scopes = new AsyncLocalStorage<Scope | undefined>();
+/** The client and database of each transaction whose function is running. */
+const running = new WeakMap<OuterReadGuard, Scope>();
+
+/**
+ * The transactions without a callback whose start the running code has awaited, latest first. Its
+ * reads are guarded as in a callback. Its writes may wait, because it can end the transaction.
+ */
+export const awaited = new AsyncLocalStorage<readonly OuterReadGuard[] | undefined>();
+
+/** Returns the value of `awaited` for the code that resumes when a transaction has begun. */
+export function awaitedWith(guard: OuterReadGuard): readonly OuterReadGuard[] {
+  return [guard, ...(awaited.getStore() ?? []).filter((one) => running.has(one))];
+}
 
 /** Runs a transaction callback in a scope that belongs to the given client and database. */
 export async function runInScope<T>(
@@ -46,9 +59,12 @@ export async function runInScope<T>(
   run: () => Promise<T>,
 ): Promise<T> {
   const scope: Scope = { client, database, guard, isOpen: true, outer: scopes.getStore() };
+  const isOutermost = !running.has(guard);
+  if (isOutermost) running.set(guard, scope);
   try {
     return await scopes.run(scope, run);
   } finally {
+    if (isOutermost) running.delete(guard);
     scope.isOpen = false;
   }
 }
@@ -79,6 +95,7 @@ export function reserveScope(): () => void {
 
 /** Runs a call that the client makes for itself, and that no transaction's function depends on. */
 export function outsideScopes<T>(run: () => T): T {
+  if (awaited.getStore() !== undefined) return awaited.run(undefined, outsideScopes<T>, run);
   return scopes.getStore() === undefined ? run() : scopes.run(undefined, run);
 }
 
@@ -123,7 +140,8 @@ export function refuseInside(client: object, what: string, options: InnerCall): 
 
 /** Returns the guard of the caller's transaction on this client and database, if there is one. */
 export function enclosingGuard(client: object, database: string): OuterReadGuard | undefined {
-  return enclosing((one) => one.client === client && one.database === database)?.guard;
+  const matches = (one?: Scope) => one?.client === client && one.database === database;
+  return enclosing(matches)?.guard ?? awaited.getStore()?.find((one) => matches(running.get(one)));
 }
 
 /**

@@ -39,7 +39,11 @@ export async function runTransaction<T>(
   const locked = options.readOnly ? noteOuterRead(client, options.call) : null;
   if (locked !== null) await locked;
   const { tracker } = options.call;
-  if (tracker === undefined) return runAttempts(client, run, options);
+  if (tracker === undefined) {
+    const start = () => runAttempts(client, run, options);
+    if (options.readOnly && options.call.consistency === "stale") return start();
+    return client.orderOf(options.call).transaction(options.readOnly, start);
+  }
   const deferring: Run<T> = (tx) => tx.exec("PRAGMA defer_foreign_keys = ON").then(() => run(tx));
   const whole = tracker.defersNext && !options.readOnly ? deferring : run;
   return tracker.track(options.readOnly ? "snapshot" : "transaction", (tracked) => {

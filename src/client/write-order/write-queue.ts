@@ -265,7 +265,7 @@ export class WriteQueues {
   }
 }
 
-function discardIdle<Name>(queues: Map<Name, SessionQueue>): void {
+export function discardIdle<Name>(queues: Map<Name, { readonly isIdle: boolean }>): void {
   for (const [name, { isIdle }] of queues) {
     if (queues.size < QUEUES_MAX) break;
     if (isIdle) queues.delete(name);

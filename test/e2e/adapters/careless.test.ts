@@ -164,6 +164,34 @@ describe.each(ALL)("with %s", (name, open) => {
     });
   }
 
+  if (["Knex without a callback", "Kysely without a callback"].includes(name)) {
+    test("a read that forgets the transaction fails once the transaction has written", async () => {
+      const tool = await open(cluster.url);
+      const transaction = tool.transaction(async (send) => {
+        await tool.send("SELECT count(*) FROM item");
+        await send(insert(1));
+        await tool.send("SELECT count(*) FROM item");
+      });
+      await expect(transaction).rejects.toMatchObject({ code: "NESTED_CALL" });
+      expect(await ids()).toEqual([]);
+    });
+
+    test("another request can read, and an outer write waits for the transaction", async () => {
+      const tool = await open(cluster.url);
+      const written = gate();
+      const other = written.opened.then(() => tool.send("SELECT count(*) FROM item"));
+      let outer: Promise<unknown> = Promise.resolve();
+      await tool.transaction(async (send) => {
+        await send(insert(1));
+        written.open();
+        await other;
+        outer = Promise.resolve(tool.send(insert(2)));
+      });
+      await outer;
+      expect(await ids()).toEqual([1, 2]);
+    });
+  }
+
   if (!OTHER_CONNECTION.includes(name)) {
     test("a read through the outer handle sees the transaction's write, or fails", async () => {
       const tool = await open(cluster.url);
@@ -364,6 +392,62 @@ test("Kysely's read-only transactions can read, and cannot write", async () => {
   await expect(sql.raw(insert(1)).execute(trx)).rejects.toThrow(/read-?only/i);
   await trx.rollback().execute();
   expect(await ids()).toEqual([]);
+});
+
+test("a read sees the writes and transactions before it in a Promise.all, and no later ones", async () => {
+  const results = await Promise.all([
+    db.exec(insert(1)),
+    ids(),
+    db.transaction((tx) => nextTurn().then(() => tx.exec(insert(2)))),
+    ids(),
+    db.transaction((tx) => tx.sql`SELECT id FROM item`.pluck().all(), { readOnly: true }),
+  ]);
+  expect([results[1], results[3], results[4]]).toEqual([[1], [1, 2], [1, 2]]);
+  expect((await Promise.all([ids(), db.exec(insert(3))]))[0]).toEqual([1, 2]);
+});
+
+describe("Drizzle's raw write", () => {
+  test("runs once and in order, whether or not it is awaited", async () => {
+    const orm = drizzle(db);
+    const first = orm.run(insert(1));
+    orm.get(`${insert(2)} RETURNING id`);
+    expect(await ids()).toEqual([1, 2]);
+    expect(await first).toMatchObject({ changes: 1 });
+    orm.run(insert(3));
+    await nextTurn();
+    await expect.poll(() => ids()).toEqual([1, 2, 3]);
+  });
+
+  test("keeps its place after a builder in a Promise.all", async () => {
+    const [orm, item] = [drizzle(db), sqliteTable("item", { id: integer() })];
+    await Promise.all([orm.insert(item).values({ id: 1 }), orm.run("UPDATE item SET id = 2")]);
+    expect(await ids()).toEqual([2]);
+  });
+
+  test("runs only as part of its batch, or else the batch is refused", async () => {
+    const orm = drizzle(db);
+    await expect(orm.batch([orm.run(insert(1)), orm.run(insert(1))])).rejects.toThrow();
+    const early = orm.run(insert(2));
+    await nextTurn();
+    await expect(orm.batch([early, orm.run(insert(3))])).rejects.toThrow("already run");
+    await early;
+    expect(await ids()).toEqual([2]);
+  });
+
+  test("throws at once for BEGIN", () => {
+    expect(() => drizzle(db).run("BEGIN")).toThrow("use orm.transaction()");
+  });
+
+  test("prevents the commit if it forgets tx and is not awaited", async () => {
+    survive("unhandledRejection");
+    const orm = drizzle(db);
+    const transaction = orm.transaction(async (tx) => {
+      await tx.run(insert(1));
+      orm.run(insert(2));
+    });
+    await expect(transaction).rejects.toThrow("not handled");
+    expect(await ids()).toEqual([]);
+  });
 });
 
 describe("Drizzle's transaction", () => {

@@ -3,6 +3,7 @@
  * stored rows.
  */
 
+import { AsyncLocalStorage } from "node:async_hooks";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import knex from "knex";
@@ -183,11 +184,12 @@ test.each(PAIRS.filter(({ name }) => !/sqlite3|libSQL/.test(name)))(
 test("a read awaited by a transaction does not wait for a write that is blocked by the transaction", async () => {
   const k = knex({ client: knexClient(cluster.connect()) });
   await k.raw("CREATE TABLE t (n)");
+  const asOtherRequest = AsyncLocalStorage.snapshot();
   const trx = await k.transaction();
   await trx("t").insert({ n: 1 });
   const blocked = k("t").insert({ n: 2 }).then();
   await trx("t").insert({ n: 3 });
-  expect(await k("t")).toEqual([]);
+  expect(await asOtherRequest(() => k("t").then())).toEqual([]);
   await trx.commit();
   expect(await k("t").pluck("n")).toEqual([1, 3, 2]);
   await blocked;

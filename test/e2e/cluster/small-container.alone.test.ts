@@ -44,7 +44,8 @@ test("with 512 MiB, eight large reads and a large write succeed without exceedin
     peakMib = Math.max(peakMib, sum);
   }, 20);
   const reads = Promise.all(Array.from({ length: 8 }, () => db.prepare(large(110)).get()));
-  const write = db.exec(`CREATE TABLE t AS ${large(110)}`);
+  // On the same client, the write would wait for the reads.
+  const write = cluster.connect({ deadlineMs: 100_000 }).exec(`CREATE TABLE t AS ${large(110)}`);
   const [rows] = await Promise.all([reads, write]).finally(() => clearInterval(sampler));
   expect(rows).toEqual(Array(8).fill({ n: 110 * MIB }));
   expect(peakMib).toBeGreaterThan(110);

@@ -3,6 +3,7 @@
  * a connection.
  */
 
+import { AsyncLocalStorage } from "node:async_hooks";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { createClient } from "@libsql/client";
 import Sqlite from "better-sqlite3";
@@ -433,13 +434,14 @@ describe("the order of calls that are not awaited", () => {
     expect(await seen()).toEqual([..."abcd"]);
   });
 
-  it("a read inside a transaction does not wait for a write that is blocked by the transaction", async () => {
+  it("another request's read does not wait for a write that is blocked by a transaction", async () => {
     const kysely = newKysely();
+    const asOtherRequest = AsyncLocalStorage.snapshot();
     const transaction = await kysely.startTransaction().execute();
     await sql.raw(append("a")).execute(transaction);
     const blocked = sql.raw(append("b")).execute(kysely);
     await nextTurn();
-    await sql`SELECT * FROM post`.execute(kysely);
+    await asOtherRequest(() => sql`SELECT * FROM post`.execute(kysely));
     await transaction.commit().execute();
     await blocked;
     expect(await seen()).toEqual([..."ab"]);
@@ -471,7 +473,7 @@ describe("the order of calls that are not awaited", () => {
     const trx = await k.transaction();
     await trx.raw(append("a"));
     const both = Promise.all([k.raw(append("b")), k("seen").pluck("value")]);
-    await db.prepare("SELECT 1").get();
+    await db.prepare("SELECT 1").with({ consistency: "stale" }).get();
     await trx.commit();
     expect((await both)[1]).toEqual([..."ab"]);
   });

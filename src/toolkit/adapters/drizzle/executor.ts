@@ -35,6 +35,7 @@ export function executorOf(on: Database | Transaction, tracker: ConnectionTracke
   const send: Executor = async (sql, given, { method, raw }) => {
     const source = watching.current;
     watching.current = null;
+    if ("with" in on) on.turnOrder.issueDeferred();
     const params = toParameters(given, "with" in on ? undefined : on.outerReadGuard);
     if (source !== null) {
       if (method === "run")

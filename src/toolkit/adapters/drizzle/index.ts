@@ -30,6 +30,7 @@ import { neverRan, untilCallsArrive } from "../../../client/transaction/open-cal
 import { BalsaError } from "../../../model/errors.ts";
 import { checkNames } from "../../../model/option-names.ts";
 import { type Executor, executorOf, resultOf, withSource } from "./executor.ts";
+import { refuseBegin, startUnlessUsed, useInBatch } from "./raw-writes.ts";
 import { trackWrites } from "./unrun-writes.ts";
 import { loggerOf, type Prepared, queryError, type Settings, version } from "./versions.ts";
 
@@ -90,12 +91,29 @@ export class DrizzleDatabase<T extends Tables = NoTables> extends BaseDatabase<T
   readonly $client: Database;
   readonly #session: Session;
 
+  static {
+    for (const name of ["run", "all", "get", "values"]) {
+      const inherited = version.Database.prototype[name];
+      const value = function (this: DrizzleDatabase, given: unknown) {
+        refuseBegin(given);
+        const query = inherited.call(this, given);
+        startUnlessUsed(query, name === "run", this.$client);
+        return query;
+      };
+      Object.defineProperty(DrizzleDatabase.prototype, name, {
+        value,
+        writable: true,
+        configurable: true,
+      });
+    }
+  }
+
   /** Use `drizzle` to create an instance. @internal */
   constructor(client: Database, options: DrizzleOptions<T>) {
     const parts: Parts = {
       ...version.configure(options),
       logger: loggerOf(options),
-      tracker: new ConnectionTracker(),
+      tracker: new ConnectionTracker(undefined, client),
     };
     // Drizzle's column mappers expect numbers: a timestamp, for example, cannot be a bigint.
     const session = new Session(
@@ -125,6 +143,8 @@ export class DrizzleDatabase<T extends Tables = NoTables> extends BaseDatabase<T
   batch<U extends BatchItem<"sqlite">, Q extends Readonly<[U, ...U[]]>>(
     queries: Q,
   ): Promise<BatchResponse<Q>> {
+    const refusal = useInBatch(queries);
+    if (refusal !== null) return Promise.reject(refusal);
     const prepared = queries.map((query) => (query as unknown as Preparable)._prepare());
     return this.#session.batch(prepared) as Promise<BatchResponse<Q>>;
   }
@@ -148,6 +168,7 @@ export class DrizzleDatabase<T extends Tables = NoTables> extends BaseDatabase<T
     run: (tx: DrizzleTransaction<T>) => Promise<R>,
     options?: DrizzleTransactionOptions,
   ): Promise<R> {
+    this.$client.turnOrder.issueDeferred();
     return this.#session.transaction(run, options);
   }
 }

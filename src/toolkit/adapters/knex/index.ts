@@ -112,7 +112,7 @@ class ExactBuilder extends (QueryBuilder as new (
 export function knexClient(database: DatabaseOrUrl): typeof Knex.Client {
   const db = toDatabase(database, 'knexClient("balsa://127.0.0.1:4001")');
   // Shared by all queries, because Knex's pool has a single connection with SQLite.
-  const tracker = new ConnectionTracker();
+  const tracker = new ConnectionTracker(undefined, db);
   // Always fetch bigints, because any query can set `safeIntegers`.
   const exact = db.integers === "auto" ? db.with({ integers: "bigint" }) : db;
   const toRow = <R extends object>({ options }: Query, row: R): R => {
@@ -157,7 +157,7 @@ export function knexClient(database: DatabaseOrUrl): typeof Knex.Client {
         typeof enforceForeignCheck === "boolean" ? { foreignKeys: enforceForeignCheck } : {};
       const connection = open({ readOnly, ...keys, isForOneTransaction: true });
       const run = (trx: unknown) =>
-        connection.enter(() => continueAsCallback(connection.outerReadGuard, container(trx)));
+        connection.enter(() => continueAsCallback(connection.outerReadGuard, container(trx), true));
       expectContinuation(container);
       return guarded(super.transaction(run, { ...config, connection }, outer), readOnly);
     }

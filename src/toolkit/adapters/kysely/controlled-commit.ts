@@ -32,11 +32,15 @@ export function guardControlledCommits(
     ControlledTransactionBuilder.prototype;
   const { execute } = builder;
   builder.execute = function () {
-    return resumeAsCallback(execute.call(this), (transaction) => {
-      const executor = transaction.getExecutor();
-      if (!isOwn(executor.adapter)) return undefined;
-      return executor.provideConnection(async (connection) => guardOf(connection));
-    });
+    return resumeAsCallback(
+      execute.call(this),
+      (transaction) => {
+        const executor = transaction.getExecutor();
+        if (!isOwn(executor.adapter)) return undefined;
+        return executor.provideConnection(async (connection) => guardOf(connection));
+      },
+      true,
+    );
   };
   const prototype: kysely.ControlledTransaction<unknown> = ControlledTransaction.prototype;
   const { commit } = prototype;

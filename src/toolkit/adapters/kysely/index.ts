@@ -171,11 +171,12 @@ const send = (sql: string) => async (connection: DatabaseConnection) => {
 class BalsaDriver implements Driver {
   readonly #database: Database;
   /** Shared by all queries, because Kysely uses a single connection with SQLite. */
-  readonly #tracker = new ConnectionTracker();
+  readonly #tracker: ConnectionTracker;
   readonly #queue = new IssueQueue();
 
   constructor(database: Database) {
     this.#database = database;
+    this.#tracker = new ConnectionTracker(undefined, database);
     enableScopes();
     guardControlledCommits(
       isBalsaAdapter,
