@@ -16,7 +16,7 @@ import {
 } from "../client/options/options.ts";
 import { UNPUBLISHED } from "../client/tracking/diagnostics.ts";
 import { enclosingGuard } from "../client/tracking/transaction-scope.ts";
-import { databaseNameOf, isDatabaseName } from "../model/databases.ts";
+import { ALL_DATABASES, databaseNameOf, isDatabaseName } from "../model/databases.ts";
 import { BalsaError, toFailure } from "../model/errors.ts";
 import { performance, sleep } from "../std/timers.ts";
 import type { GateClient } from "./gate-client.ts";
@@ -78,9 +78,10 @@ export class Replica implements LocalNode {
     const probe = this.#own.prepare("SELECT 1").with({ ...limits, consistency: "linearizable" });
     this.#reads?.requireLatest();
     for (let leftMs = deadlineMs; leftMs > 0; leftMs = Math.ceil(end - performance.now())) {
-      const { node } = await probe.with({ deadlineMs: leftMs }).query();
+      const { node, index } = await probe.with({ deadlineMs: leftMs }).query();
       // A follower that is applying a long write forwards reads to the leader.
-      if (node === this.#id) return this.#snapshots.refresh();
+      const known = await this.#gate.reach(index, ALL_DATABASES, Math.min(leftMs, WAIT_MS_MIN));
+      if (node === this.#id && known !== null) return this.#snapshots.refresh();
     }
     throw new BalsaError(
       "DEADLINE_EXCEEDED",
@@ -113,25 +114,26 @@ export class Replica implements LocalNode {
   }
 
   /**
-   * Waits until `index` is applied locally.
+   * Waits until `index` is applied locally, in the database that has been written.
    * Never rejects, because the write has already committed. On timeout, local reads fail until the
    * node catches up.
    */
-  async waitForIndex(index: number, waitMs: number): Promise<void> {
+  async waitForIndex(index: number, waitMs: number, database: string): Promise<void> {
     if (this.#overdue !== 0 && this.#snapshots.has(this.#overdue)) this.#overdue = 0;
-    if (this.#overdue !== 0 || this.isHalted) return this.#snapshots.requireIndex(index);
+    if (this.#overdue !== 0 || this.isHalted) return this.#snapshots.requireIndex(index, database);
     const end = performance.now() + Math.max(WAIT_MS_MIN, waitMs);
     for (
       let leftMs = end - performance.now();
       leftMs > 0 && !this.isHalted;
       leftMs = end - performance.now()
     ) {
-      const known = await this.#gate.reach(index, leftMs);
-      if (known !== null) return this.#snapshots.requireIndex(known.applied);
+      const known = await this.#gate.reach(index, database, leftMs);
+      if (known !== null)
+        return this.#snapshots.requireIndex(Math.min(index, known.applied), database);
       await sleep(RETRY_MS);
     }
     this.#overdue ||= index;
-    this.#snapshots.requireIndex(index);
+    this.#snapshots.requireIndex(index, database);
   }
 
   close(): Promise<void> {
@@ -168,7 +170,7 @@ class EmbeddedClient extends Client {
     return super.write(batch, options, kind).then(async (response) => {
       // The index is from another cluster if the database has moved.
       const index = Math.min(response.index, this.seenIndex);
-      await this.local.waitForIndex(index, end - performance.now());
+      await this.local.waitForIndex(index, end - performance.now(), databaseNameOf(options));
       return response;
     });
   }

@@ -4,6 +4,7 @@
  */
 
 import type { Worker } from "node:worker_threads";
+import { ALL_DATABASES } from "../model/databases.ts";
 import type { Failure } from "../model/errors.ts";
 import type { Freshness } from "../node/read/local-gate.ts";
 import { clearTimeout, performance, setTimeout } from "../std/timers.ts";
@@ -25,6 +26,8 @@ export class KnownFreshness {
    * none.
    */
   readable = 0;
+  /** The databases that may lack some of these entries, as of the latest answer. */
+  behind: readonly string[] = [];
   /** All writes that were acknowledged before this `performance.now()` are visible. */
   confirmedAtMs = Number.NEGATIVE_INFINITY;
 
@@ -76,12 +79,13 @@ export class GateClient {
     });
   }
 
-  /** Like `admit`, for one log entry. */
-  async reach(index: number, timeoutMs: number): Promise<KnownFreshness | null> {
+  /** Like `admit`, for one log entry in a database, or in `ALL_DATABASES`. */
+  async reach(index: number, database: string, timeoutMs: number): Promise<KnownFreshness | null> {
     const { known } = this;
-    if (known !== null && known.readable >= index) return known;
+    const isBehind = known?.behind.some((name) => name === database || database === ALL_DATABASES);
+    if (known !== null && known.readable >= index && !isBehind) return known;
     return await this.admit(
-      { consistency: "session", atLeast: index, maxStalenessMs: 0 },
+      { consistency: "session", atLeast: index, maxStalenessMs: 0, database },
       timeoutMs,
     );
   }
@@ -93,10 +97,11 @@ export class GateClient {
   #learn(
     { consistency, atLeast }: Freshness,
     askedAtMs: number,
-    { epoch, applied, lagMs }: Admitted,
+    { epoch, applied, behind, lagMs }: Admitted,
   ): KnownFreshness {
     if (epoch !== this.#known.epoch) this.#known = new KnownFreshness(epoch);
     const known = this.#known;
+    known.behind = behind;
     known.applied = Math.max(known.applied, applied);
     known.readable = Math.max(known.readable, applied, atLeast);
     const ageMs = consistency === "linearizable" ? 0 : lagMs;

@@ -63,6 +63,8 @@ export class LocalSnapshots {
   #isClosed = false;
   /** Reads fail unless this log index has been applied. */
   #requiredIndex = 0;
+  /** The same by database, which is all that counts while its file lags behind the others. */
+  readonly #requiredIn = new Map<string, number>();
   /** Null once the node has caught up. */
   #joinIndex: (() => number) | null;
 
@@ -147,8 +149,9 @@ export class LocalSnapshots {
       if (!snapshot.isInTransaction) this.#unshare(snapshot);
   }
 
-  /** Makes reads fail until this log index is applied. */
-  requireIndex(index: number): void {
+  /** Makes reads fail until this log index, of a write to this database, is applied. */
+  requireIndex(index: number, database = MAIN): void {
+    this.#requiredIn.set(database, Math.max(this.#requiredIn.get(database) ?? 0, index));
     this.#requiredIndex = Math.max(this.#requiredIndex, index);
     this.refresh();
   }
@@ -176,7 +179,7 @@ export class LocalSnapshots {
       const executor = readers.holdForApplication(database, connections.checks === this.#checks);
       const index = readers.appliedIndex;
       if (database === MAIN) connections.checks = this.#checks;
-      this.#checkIndex(index);
+      this.#checkIndex(index, readers.isBehind ? (this.#requiredIn.get(database) ?? 0) : undefined);
       return { database, connections, executor, index, users: 0, isInTransaction: false };
     } catch (thrown) {
       const error = readers.explain(thrown, database);
@@ -204,16 +207,16 @@ export class LocalSnapshots {
     return new BalsaError("UNAVAILABLE", message, { cause });
   }
 
-  #checkIndex(index: number): void {
+  #checkIndex(index: number, required = this.#requiredIndex): void {
     if (this.#joinIndex !== null) {
       const joinIndex = this.#joinIndex();
       const message = "this node has not caught up with its cluster yet: await node.db.ready()";
       if (index < joinIndex) throw new BalsaError("UNAVAILABLE", message);
       this.#joinIndex = null;
     }
-    if (index >= this.#requiredIndex) return;
+    if (index >= required) return;
     const message =
-      `this node has not yet applied a write from node.db (log entry ${this.#requiredIndex}), so node.local would miss it: ` +
+      `this node has not yet applied a write from node.db (log entry ${required}), so node.local would miss it: ` +
       "read through node.db, or await node.barrier(); node.db.status() shows why the node is behind";
     throw new BalsaError("UNAVAILABLE", message);
   }

@@ -3,14 +3,15 @@
  * spare starts quickly.
  */
 
+import { constants, setPriority } from "node:os";
 import { join } from "node:path";
 import { BalsaError } from "../model/errors.ts";
 import { replacedSqliteText } from "../model/settings.ts";
-import { unreachable } from "../std/invariant.ts";
+import { invariant, unreachable } from "../std/invariant.ts";
 import { DatabaseReaders } from "./reader/database-readers.ts";
 import { runReader } from "./reader/reader-main.ts";
 import { FileSeal } from "./shared/data-dir/clean-shutdown-seal.ts";
-import { takeWriterLock } from "./shared/data-dir/writer-lock.ts";
+import { takeSideWriterLock, takeWriterLock } from "./shared/data-dir/writer-lock.ts";
 import { awaitRole } from "./shared/ipc/child-role.ts";
 import { NO_PROCEDURES } from "./shared/ipc/procedure-code.ts";
 import { fileLimits } from "./shared/sqlite/file-limits.ts";
@@ -19,8 +20,9 @@ import { ownEngineVersion } from "./shared/tables/cluster-settings.ts";
 import { runFileWorker } from "./worker/file-worker-main.ts";
 import { WalCopier } from "./writer/checkpointer-client.ts";
 import { importRecorded, type LoadedProcedures } from "./writer/procedure/procedure-module.ts";
+import { SideWriter } from "./writer/state-machine/side-writer.ts";
 import { StateMachine } from "./writer/state-machine/state-machine.ts";
-import { runWriter } from "./writer/writer-main.ts";
+import { runWriter, type Seal } from "./writer/writer-main.ts";
 
 // The umask determines the permissions of new database files and SQLite's temporary files.
 process.umask(0o077);
@@ -35,18 +37,42 @@ function checkSameSqlite(): void {
   if (replaced !== null) throw new BalsaError("UNAVAILABLE", `${replaced}. Then restart the node`);
 }
 
+const { procedures: code, loan } = given;
+let procedures: LoadedProcedures = code?.kind === "missing" ? code.reason : NO_PROCEDURES;
+
+async function loadProcedures(): Promise<string | null> {
+  if (code?.kind !== "recorded") return null;
+  const loaded = await importRecorded(code);
+  const isFailed = typeof loaded === "string";
+  procedures = isFailed ? `the leader cannot load its procedures: ${loaded}` : loaded;
+  return isFailed ? loaded : null;
+}
+
+/** Only the writer seals the catalog. */
+const NO_SEAL: Seal = {
+  break: () => ({ kind: "unsealed" }),
+  opened() {},
+  checkSameFile() {},
+  note() {},
+  close(engine) {
+    engine.shutDown();
+    engine.close();
+    return null;
+  },
+};
+
+/** Lets the calls to other databases go first on a busy machine. */
+function lowerPriority(): void {
+  try {
+    setPriority(constants.priority.PRIORITY_BELOW_NORMAL);
+  } catch {
+    // The node already runs at a lower priority.
+  }
+}
+
 switch (given.role) {
   case "writer": {
     const seal = new FileSeal(path);
-    const { procedures: code } = given;
-    let procedures: LoadedProcedures = code?.kind === "missing" ? code.reason : NO_PROCEDURES;
-    const loadProcedures = async () => {
-      if (code?.kind !== "recorded") return null;
-      const loaded = await importRecorded(code);
-      const isFailed = typeof loaded === "string";
-      procedures = isFailed ? `the leader cannot load its procedures: ${loaded}` : loaded;
-      return isFailed ? loaded : null;
-    };
     let copier: WalCopier | undefined;
     await runWriter(given, {
       loadProcedures: code && loadProcedures,
@@ -63,6 +89,7 @@ switch (given.role) {
           watch,
           openLimit: given.openLimits?.writer,
           path,
+          lends: true,
           procedures: () => procedures,
           takeStamps: () => seal.takeStamps(),
           mainClosed: () => copier?.release(),
@@ -79,6 +106,21 @@ switch (given.role) {
     });
     break;
   }
+  case "side-writer":
+    invariant(loan !== undefined, "a side writer has a loan");
+    await runWriter(given, {
+      loadProcedures: code && loadProcedures,
+      takeLock: () => {
+        checkSameSqlite();
+        fileLimits.install(given);
+        lowerPriority();
+        return takeSideWriterLock(given.dir, given.lockWaitMs);
+      },
+      open: (applying, watch) =>
+        new SideWriter({ ...given, applying, watch, path, procedures: () => procedures }, loan),
+      seal: NO_SEAL,
+    });
+    break;
   case "reader":
     runReader(() => {
       fileLimits.install(given);

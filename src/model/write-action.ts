@@ -48,6 +48,12 @@ export type StepAction =
  */
 export const TURN_MS = 150;
 
+/**
+ * An interactive transaction can move to a side writer until its steps reach this size, because the
+ * writer keeps a copy of them for that purpose.
+ */
+export const MOVABLE_BYTES_MAX = 32 * 1024 * 1024;
+
 const STEPS = new Set(["run", "savepoint", "release", "rollbackTo", "commit", "rollback"]);
 
 export function isStep(action: WriteAction): action is StepAction {

@@ -17,8 +17,8 @@ import type { ReadGate } from "./read/read-gate.ts";
 import { ReadTransaction } from "./read/read-transaction.ts";
 import { PendingQuery } from "./read/reads.ts";
 import type { Proposals } from "./write/proposals.ts";
+import type { WriterActivity } from "./writer-driver/writer-activity.ts";
 import { describeHolder } from "./writer-driver/writer-holder.ts";
-import type { WriterLeader } from "./writer-driver/writer-leader.ts";
 
 /**
  * A request that holds the writer for this long is reported as a problem. This is half of a
@@ -29,7 +29,7 @@ const BLOCKED_MS = 5_000;
 export interface NodeActivityParts {
   readonly id: NodeId;
   readonly environment: Environment;
-  readonly writer: Pick<WriterLeader, "holders" | "blockerOf" | "requests">;
+  readonly writer: Pick<WriterActivity, "holders" | "blockerOf" | "requests">;
   readonly proposals: Pick<Proposals, "requests">;
   readonly gate: Pick<ReadGate, "waiters">;
   readonly readers: Readers;

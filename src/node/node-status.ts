@@ -22,7 +22,11 @@ export interface NodeState {
   readonly raft: RaftStatus;
   /** The phase is `waiting` until Raft has started. */
   readonly phase: "waiting" | "running" | "halted";
-  readonly driver: { readonly applied: LogIndex; readonly longWrite: LongWrite | undefined };
+  readonly driver: {
+    readonly applied: LogIndex;
+    readonly longWrite: LongWrite | undefined;
+    readonly longWriteAside: LongWrite | undefined;
+  };
   readonly lagMs: number;
   readonly databaseBytes: number;
   readonly peers: PeerDirectory;
@@ -36,7 +40,7 @@ export interface NodeState {
 export function describeNode(state: NodeState): LocalStatus {
   const { config, identity, raft, peers } = state;
   const { lagMs, databaseBytes, unavailableReason, settings } = state;
-  const { applied: appliedIndex, longWrite } = state.driver;
+  const { applied: appliedIndex, longWrite, longWriteAside } = state.driver;
   const isPast = (longWrite?.index ?? 0) <= appliedIndex && lagMs <= HEARTBEATS_COUNT_MS;
   return {
     id: config.id,
@@ -48,7 +52,7 @@ export function describeNode(state: NodeState): LocalStatus {
     commitIndex: raft.commitIndex,
     appliedIndex,
     lagMs,
-    longWrite: isPast ? undefined : longWrite,
+    longWrite: longWriteAside ?? (isPast ? undefined : longWrite),
     databaseBytes,
     // The id can still change while the cluster is forming, and clients pin the first id they see.
     clusterId: identity.phase === "forming" ? undefined : (identity.clusterId ?? undefined),

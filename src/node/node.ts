@@ -226,6 +226,7 @@ export class Node implements NodeService {
           this.#gate.applied(index);
           this.#watches.applied(index, tables);
         },
+        loanAdvanced: () => this.#gate.applied(this.#driver.readable),
         checkpointed: (index) => this.#storage.checkpointed(index),
         settings: (settings) => {
           const before = this.#settings?.users;
@@ -263,7 +264,11 @@ export class Node implements NodeService {
 
   #createActivity(): NodeActivity {
     const { environment, engine } = this.#parts;
-    const queues = { writer: this.#driver.leader, proposals: this.#proposals, gate: this.#gate };
+    const queues = {
+      writer: this.#driver.leader.activity,
+      proposals: this.#proposals,
+      gate: this.#gate,
+    };
     return new NodeActivity({
       id: this.#config.id,
       environment,

@@ -3,8 +3,9 @@
  * src/engine.
  */
 
+import type { DatabaseLimits } from "../model/database-limits.ts";
 import type { Failure } from "../model/errors.ts";
-import type { Quarantine, QuarantineRequest } from "../model/quarantine.ts";
+import type { Fault, Quarantine, QuarantineRequest } from "../model/quarantine.ts";
 import type { ClusterSettings } from "../model/settings.ts";
 import type { StatementSample } from "../model/statement-sample.ts";
 import type { WriteAction } from "../model/write-action.ts";
@@ -98,9 +99,11 @@ export type ExecuteOutcome =
   | { readonly kind: "broken"; readonly failure: Failure; readonly scope?: "database" | "writer" }
   /**
    * The request was stopped by `Writer.interrupt`. It had no effect, and its interactive
-   * transaction has been rolled back.
+   * transaction has been rolled back. A side writer can continue that transaction from `history`.
    */
-  | { readonly kind: "interrupted" }
+  | { readonly kind: "interrupted"; readonly history?: Uint8Array }
+  /** Answers `Writer.lend`: a side writer may execute the job, with this log time. */
+  | { readonly kind: "lent"; readonly terms: LoanTerms; readonly timeMs: number }
   /** The step was not executed, and its interactive transaction has been rolled back. */
   | { readonly kind: "aborted"; readonly failure: Failure }
   /**
@@ -113,6 +116,33 @@ export type ExecuteOutcome =
   | { readonly kind: "needsCommit" }
   /** Like `needsCommit`, because the database has used up its turn. */
   | { readonly kind: "turnOver" };
+
+/** What a side writer knows about the file that it has borrowed. */
+export interface LoanTerms {
+  readonly id: number;
+  readonly name: string;
+  /** The index that the file must have reached. */
+  readonly atLeast: LogIndex;
+  /** The limits of the request that it executes, if any. */
+  readonly limits?: DatabaseLimits;
+  readonly spaceLimit?: SpaceLimit;
+}
+
+/** The lent files whose entries the writer has skipped (docs/decisions/databases.md#long-writes). */
+export interface LoanReport {
+  /** Each file had all entries up to `after`, and needs those up to `last`. */
+  readonly behind: readonly {
+    readonly id: number;
+    readonly name: string;
+    readonly after: LogIndex;
+    readonly last: EntryId;
+  }[];
+  /**
+   * Whether `apply` has stopped before an entry that needs a lent file. The entries from there on
+   * must be sent again when this has ended.
+   */
+  readonly isWaiting: boolean;
+}
 
 /** State of the database file when a writer opens it. */
 export interface EngineState {
@@ -141,6 +171,8 @@ export interface EngineState {
    * fields describe its prior state.
    */
   readonly changed?: string;
+  /** Set if files of an earlier writer's side writers still lack entries. */
+  readonly hasLoans?: true;
 }
 
 /** The result of comparing the database file with the seal that the node recorded at shutdown. */
@@ -260,6 +292,12 @@ export interface WriterEvents {
   using?(id: number): void;
   /** The entries of the next `applied` or `committed` event changed no other tables than these. */
   tablesWritten?(tables: readonly string[]): void;
+  /** Precedes `applied`, `committed`, `recovered` and `reclaimed` if the report has changed. */
+  loans?(report: LoanReport): void;
+  /** Answers `reclaim`. The loan continues if the last report still lists the file. */
+  reclaimed?(id: number): void;
+  /** A side writer is about to exit because of a fault in its database. */
+  databaseFailed?(fault: Fault): void;
   /** The process has locked and opened the file. */
   ready(state: EngineState): void;
   /** Reports the outcome of a job. Outcomes arrive in the order of the `execute` calls. */
@@ -320,6 +358,20 @@ export interface Writer {
   interrupt?(id: number): void;
   /** In leader mode, executes the job in the open transaction, opening one if necessary. */
   execute(job: ExecuteJob): void;
+  /**
+   * Like `execute`, for a job that a side writer will execute. The writer only checks that it may
+   * run, and gives up its database's file.
+   */
+  lend?(job: ExecuteJob): void;
+  /**
+   * Like `execute`, for a job that a side writer has executed. If it may still commit, the outcome
+   * is a proposal of `payload`, with the commit time of its place in the log, and without a result.
+   */
+  adopt?(job: ExecuteJob, payload: Uint8Array): void;
+  /** Takes back a lent file, whose side writer has exited, unless it lacks entries. */
+  reclaim?(id: number): void;
+  /** Makes a side writer's next job continue an `interrupted` transaction. */
+  takeOver?(history: Uint8Array): void;
   /** In leader mode, releases the row locks of an owner, or its place in their queues. */
   unlock(database: string, owner: number): void;
   /**
@@ -331,8 +383,9 @@ export interface Writer {
    * In leader mode, commits the open transaction, which contains the log entries up to `last`.
    * Interactive transactions stay open. One whose database has such entries is re-executed; its
    * steps were all short.
+   * @param timeMs for a side writer, the commit time of its adopted entry
    */
-  commit(last: EntryId): void;
+  commit(last: EntryId, timeMs?: number): void;
   /**
    * Redoes entries that databases have lost. Start without entries, and continue as `recovered`
    * asks.
@@ -466,6 +519,8 @@ export interface Engine {
   readonly untrusted?: { has(database: string): boolean };
   /** @param isAfterCrash makes the writer open no database until it has received the quarantines */
   openWriter(events: WriterEvents, isAfterCrash?: boolean): Writer;
+  /** Starts a process that executes and applies the writes of one lent database. */
+  openSideWriter?(terms: LoanTerms, events: WriterEvents): Writer;
   /** The readers, which can be used once a writer has become ready. */
   readonly readers: Readers;
   /**

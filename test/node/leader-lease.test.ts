@@ -32,6 +32,7 @@ function aLeader(readLease = true) {
     readable: 5,
     revealed: 0,
     isApplyingLongWrite: false,
+    completeThrough: () => Infinity,
     demand() {},
     demandCommitted() {},
     recordRead: () => 0,

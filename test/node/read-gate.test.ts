@@ -77,6 +77,7 @@ describe("the read gate", () => {
         },
         revealed: 0,
         isApplyingLongWrite: false,
+        completeThrough: () => Infinity,
         demand: (index) => demanded.push(index),
         demandCommitted: () => {},
         recordRead: (isStale) => {

@@ -20,8 +20,8 @@ import {
   imagePath,
   imagesDirectory,
 } from "../../src/engine/shared/tables/catalog.ts";
+import { storedIndex } from "../../src/engine/shared/tables/meta-table.ts";
 import { ContentSnapshot } from "../../src/engine/worker/content-snapshot.ts";
-import { storedIndex } from "../../src/engine/writer/files/file-faults.ts";
 import { StateMachine } from "../../src/engine/writer/state-machine/state-machine.ts";
 import { MAIN, MAIN_ID } from "../../src/model/databases.ts";
 import { DEFAULT_LIMITS } from "../../src/model/limits.ts";

@@ -60,7 +60,7 @@ export async function readContents(
     const results = await awaitResults(admin, routes, round, options);
     const skipped = [...results].find(([, { state }]) => state === "skipped");
     if (skipped !== undefined) {
-      if (attempt++ < ATTEMPTS_MAX) continue;
+      if ((await awaitLongWrites(admin, options)) || attempt++ < ATTEMPTS_MAX) continue;
       throw notCompared(skipped[0], new BalsaError("UNAVAILABLE", skipped[1].reason));
     }
     // A node can end its round early. The next round then covers the remaining databases again.
@@ -76,6 +76,16 @@ export async function readContents(
     }
   }
   return [...contents.values()].sort((one, other) => one.node - other.node);
+}
+
+/** Waits while a node is applying a long write, and so skips rounds. @returns whether any was */
+async function awaitLongWrites(admin: Admin, { signal }: ReadContentsOptions): Promise<boolean> {
+  for (let polls = 0; ; polls += 1) {
+    signal?.throwIfAborted();
+    const { nodes } = await admin.status();
+    if (nodes.every(({ status }) => status?.longWrite === undefined)) return polls > 0;
+    await sleep(backoffMs(POLL_MS, polls, POLL_MS_MAX));
+  }
 }
 
 /**

@@ -7,7 +7,7 @@ import type { Call } from "../call/call.ts";
 
 export interface LocalNode {
   /** Waits up to `waitMs` until the node has applied a log entry. Never rejects. */
-  waitForIndex(index: number, waitMs: number): Promise<void>;
+  waitForIndex(index: number, waitMs: number, database: string): Promise<void>;
   /** Answers a new call from the node's files, or else calls `send`. */
   serve(call: Call, send: () => void): void;
   /**

@@ -312,7 +312,11 @@ export class Database {
     await new Statement(this.#client, "SELECT 1", resolved)
       .with({ consistency: "linearizable" })
       .get();
-    await this.#client.local?.waitForIndex(this.#client.seenIndex, resolved.deadlineMs);
+    await this.#client.local?.waitForIndex(
+      this.#client.seenIndex,
+      resolved.deadlineMs,
+      this.databaseName,
+    );
   }
 
   /**

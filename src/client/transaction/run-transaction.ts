@@ -6,6 +6,7 @@
  * docs/decisions/writes.md#transactions.
  */
 
+import { databaseNameOf } from "../../model/databases.ts";
 import { BalsaError, type SqlError } from "../../model/errors.ts";
 import type { ExecuteResponse } from "../../wire/generated/messages.ts";
 import { isNotApplied } from "../../wire/result-codec.ts";
@@ -70,7 +71,11 @@ async function runAttempts<T>(
     try {
       const result = await runHeld(client, guarded, isAsAsked ? options : lockingDatabase(options));
       if (client.local !== null && !options.readOnly)
-        await client.local.waitForIndex(client.seenIndex, options.call.deadlineMs);
+        await client.local.waitForIndex(
+          client.seenIndex,
+          options.call.deadlineMs,
+          databaseNameOf(options.call),
+        );
       return result;
     } catch (error) {
       client.local?.sawUnindexed();

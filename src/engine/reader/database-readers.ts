@@ -9,6 +9,7 @@ import { BalsaError, SqlError } from "../../model/errors.ts";
 import { databaseRepairing, type Fault } from "../../model/quarantine.ts";
 import type { CatalogRead } from "../../ports/engine.ts";
 import { encodeCatalogAnswer } from "../../wire/catalog-codec.ts";
+import { readLentMarker } from "../shared/data-dir/loan-marker.ts";
 import type { ReaderEngine } from "../shared/ipc/child-engines.ts";
 import { corruption, faultOf, isDamage, isSqliteError } from "../shared/sqlite/engine-fault.ts";
 import { fileLimits } from "../shared/sqlite/file-limits.ts";
@@ -37,10 +38,12 @@ export interface DatabaseReadersOptions extends ReadExecutorOptions {
 interface Use {
   readonly executor: ReadExecutor;
   /**
-   * The catalog's index just before the database was read. The file has all entries up to it, and
-   * may have later ones.
+   * The file has all entries up to this index, and may have later ones. Unless the file is behind,
+   * it is the catalog's index just before the database was read.
    */
   readonly listedIndex: number;
+  /** Whether the file lacks entries that a side writer is applying. */
+  readonly isBehind: boolean;
 }
 
 /** Maximum number of idle databases to close at a time, because queries wait for that. */
@@ -84,6 +87,11 @@ export class DatabaseReaders implements ReaderEngine {
 
   get appliedIndex(): number {
     return Math.max(this.#use?.listedIndex ?? 0, this.#current.appliedIndex);
+  }
+
+  /** See `Use.isBehind`, for the latest query. */
+  get isBehind(): boolean {
+    return this.#use?.isBehind === true;
   }
 
   /** @param token see `databaseToken` in `QueryCall` */
@@ -152,6 +160,7 @@ export class DatabaseReaders implements ReaderEngine {
     if (row === undefined) throw this.#catalog.moves.missing(name);
     if (row.isQuarantined) throw databaseRepairing(name);
     let executor: ReadExecutor;
+    let lentIndex: number | null = null;
     try {
       const open = this.#open.get(name) ?? { row, executor: this.#connect(row) };
       this.#open.delete(name);
@@ -160,15 +169,32 @@ export class DatabaseReaders implements ReaderEngine {
       if (name !== MAIN) this.#files.used(row.id, executor);
       if (this.#isHeld) executor.hold();
       if (executor.readAppliedIndex() < row.appliedIndex)
-        throw unusable(row, { cause: "failed", reason: "its file has lost writes" });
+        lentIndex = this.#whyBehind(row, executor);
     } catch (error) {
       this.#close(name);
       const fault = isDamage(error) ? faultOf(error, () => true) : null;
       throw fault === null ? error : unusable(row, fault);
     }
-    const use = { executor, listedIndex: row.catalogIndex };
+    const use = {
+      executor,
+      listedIndex: lentIndex ?? row.catalogIndex,
+      isBehind: lentIndex !== null,
+    };
     if (this.#isHeld) this.#held.set(name, use);
     return use;
+  }
+
+  /**
+   * Returns the index up to which a lent file is complete, or null if it has just caught up.
+   * @throws BalsaError DATABASE_REPAIRING if it is behind for no reason
+   */
+  #whyBehind(row: ServedRow, executor: ReadExecutor): number | null {
+    const complete = readLentMarker(databasePath(this.#options.path, row.id));
+    if (complete !== null) return complete;
+    executor.release();
+    if (this.#isHeld) executor.hold();
+    if (executor.readAppliedIndex() >= row.appliedIndex) return null;
+    throw unusable(row, { cause: "failed", reason: "its file has lost writes" });
   }
 
   /** Caches the row of main, whose lookup would add a tenth to the latency of a read. */

@@ -14,6 +14,7 @@ import type {
   DatabaseSize,
   Engine,
   FileCheck,
+  LoanTerms,
   Readers,
   Writer,
   WriterEvents,
@@ -122,6 +123,7 @@ export class EngineSupervisor implements Engine, Compactor {
   readonly #snapshotBytesMax: number;
   /** Writers that have not exited yet. */
   readonly #writers = new Set<WriterClient>();
+  readonly #sideWriters = new Set<WriterClient>();
   #onNoWriter: (() => void) | null = null;
   /** When readers started blocking complete checkpoints, or null if they are not blocking them. */
   #pinnedSinceMs: number | null = null;
@@ -277,8 +279,32 @@ export class EngineSupervisor implements Engine, Compactor {
   }
 
   #whenNoWriter(then: () => void): void {
-    if (this.#writers.size === 0) then();
-    else this.#onNoWriter = then;
+    this.#onNoWriter = then;
+    this.#checkNoWriter();
+  }
+
+  #checkNoWriter(): void {
+    if (this.#writers.size + this.#sideWriters.size > 0) return;
+    const then = this.#onNoWriter;
+    this.#onNoWriter = null;
+    then?.();
+  }
+
+  openSideWriter(terms: LoanTerms, events: WriterEvents): Writer & Pick<WriterClient, "pid"> {
+    const writer: WriterClient = new WriterClient(this.#supply, this.#memoryBytes, {
+      ...events,
+      pinned() {},
+      copierFailed() {},
+      unsealed() {},
+      exited: (reason) => {
+        this.#sideWriters.delete(writer);
+        events.exited(reason);
+        this.#checkNoWriter();
+      },
+    });
+    this.#sideWriters.add(writer);
+    writer.startAsSideWriter(terms);
+    return writer;
   }
 
   openWriter(events: WriterEvents, isAfterCrash = false): Writer & Pick<WriterClient, "pid"> {
@@ -292,6 +318,8 @@ export class EngineSupervisor implements Engine, Compactor {
       executed: (id, outcome, samples) => events.executed(id, outcome, samples),
       applied: (last, mismatch) => events.applied(last, mismatch),
       committed: (last) => events.committed(last),
+      loans: (report) => events.loans?.(report),
+      reclaimed: (id) => events.reclaimed?.(id),
       recovered: (next) => events.recovered?.(next),
       health: (health) => {
         const quarantined = health.quarantined.map(({ id }) => id).join();
@@ -339,10 +367,7 @@ export class EngineSupervisor implements Engine, Compactor {
       exited: (reason) => {
         this.#writers.delete(writer);
         events.exited(reason);
-        if (this.#writers.size > 0) return;
-        const then = this.#onNoWriter;
-        this.#onNoWriter = null;
-        then?.();
+        this.#checkNoWriter();
       },
     });
     this.#writers.add(writer);

@@ -1,5 +1,5 @@
 /**
- * The node's side of the writer process.
+ * The node's side of the writer process, or of a side writer.
  *
  * It sends calls as frames, and emits the responses as events, in order.
  * It also requests a checkpoint when the writer is idle, and kills a writer that cannot finish
@@ -12,6 +12,7 @@ import type { StatementSample } from "../../model/statement-sample.ts";
 import type {
   EngineState,
   ExecuteJob,
+  LoanTerms,
   RepairJob,
   SpaceLimit,
   Writer,
@@ -52,6 +53,8 @@ const USAGE_POKES = 5;
 /** How long the writer must be idle after a commit before it checkpoints. */
 const IDLE_MS = 100;
 const CLOSE_MS_MAX = 5_000;
+/** A side writer first copies the WAL of its long write, which delays only its own database. */
+const SIDE_CLOSE_MS_MAX = 3_600_000;
 /** Each open database needs a checkpoint, for which the writer gets about 10 ms more. */
 const CLOSED_BYTES_PER_MS = 50_000;
 const CLOSE_MS_PER_WAL = 10;
@@ -128,6 +131,7 @@ export class WriterClient implements Writer {
   readonly #applyLimit: ApplyLimit;
   /** The database whose entry has exceeded that limit, or 0. */
   #culprit = 0;
+  #closeMsMax = CLOSE_MS_MAX;
 
   /** @param memoryBytes see `Limits.memoryBytes` */
   constructor(supply: ChildSupply, memoryBytes: number, events: WriterClientEvents) {
@@ -154,19 +158,49 @@ export class WriterClient implements Writer {
   }
 
   start(isAfterCrash = false): void {
-    const events: ChildEvents = {
+    this.#child = this.#supply.take("writer", this.#childEvents(), { isAfterCrash });
+  }
+
+  startAsSideWriter(loan: LoanTerms): void {
+    this.#closeMsMax = SIDE_CLOSE_MS_MAX;
+    this.#child = this.#supply.take("side-writer", this.#childEvents(), { loan });
+  }
+
+  #childEvents(): ChildEvents {
+    return {
       frame: (type, id, payload) => this.#frame(type, id, payload),
       exited: (reason) => this.#exited(reason),
     };
-    this.#child = this.#supply.take("writer", events, isAfterCrash);
   }
 
   execute(job: ExecuteJob): void {
+    this.#sendJob(TO_WRITER.execute, job);
+  }
+
+  lend(job: ExecuteJob): void {
+    this.#sendJob(TO_WRITER.lend, job);
+  }
+
+  adopt(job: ExecuteJob, payload: Uint8Array): void {
+    this.#sendJob(TO_WRITER.adopt, { ...job, action: { kind: "batch", batch: payload } });
+  }
+
+  #sendJob(type: number, job: ExecuteJob): void {
     if (this.#state !== "open") return;
     this.#executing.push(job.id);
     const [head, body] = encodeJob(job);
-    this.#child?.send(TO_WRITER.execute, job.id >>> 0, head, body);
+    this.#child?.send(type, job.id >>> 0, head, body);
     this.#await();
+  }
+
+  reclaim(id: number): void {
+    if (this.#state !== "open") return;
+    this.#child?.send(TO_WRITER.reclaim, 0, encodeJson(id));
+    this.#await();
+  }
+
+  takeOver(history: Uint8Array): void {
+    if (this.#state === "open") this.#child?.send(TO_WRITER.takeOver, 0, history);
   }
 
   unlock(database: string, owner: number): void {
@@ -181,9 +215,10 @@ export class WriterClient implements Writer {
     this.#await();
   }
 
-  commit(last: EntryId): void {
+  commit(last: EntryId, timeMs?: number): void {
     if (this.#state !== "open") return;
-    this.#child?.send(TO_WRITER.commit, 0, encodeEntryId(last));
+    if (timeMs === undefined) this.#child?.send(TO_WRITER.commit, 0, encodeEntryId(last));
+    else this.#child?.send(TO_WRITER.commit, 0, encodeEntryId(last), encodeJson(timeMs));
     this.#await();
   }
 
@@ -252,7 +287,7 @@ export class WriterClient implements Writer {
     this.#state = "closing";
     this.#child?.send(TO_WRITER.close, 0);
     const limitMs =
-      CLOSE_MS_MAX +
+      this.#closeMsMax +
       Math.round(this.#cacheBytes / CLOSED_BYTES_PER_MS) +
       this.#keptWals * CLOSE_MS_PER_WAL;
     this.#closeTimer = setTimeout(() => {
@@ -301,6 +336,10 @@ export class WriterClient implements Writer {
       case FROM_WRITER.recovered:
         this.#countAnswer();
         return this.#events.recovered?.(decodeJson(payload));
+      case FROM_WRITER.reclaimed:
+        this.#dirty = true;
+        this.#countAnswer();
+        return this.#events.reclaimed?.(decodeJson(payload));
       case FROM_WRITER.done:
         return this.#countAnswer();
       default:
@@ -343,6 +382,10 @@ export class WriterClient implements Writer {
         // A checkpoint makes the change durable.
         if (this.#state === "open") this.#retryCheckpoint(false, IDLE_MS);
         return this.#events.health?.(decodeJson(payload));
+      case FROM_WRITER.loans:
+        return this.#events.loans?.(decodeJson(payload));
+      case FROM_WRITER.databaseFailed:
+        return this.#events.databaseFailed?.(decodeJson(payload));
       case FROM_WRITER.trust:
         return this.#events.trust?.(decodeJson(payload));
       case FROM_WRITER.using:

@@ -24,6 +24,7 @@ import {
   unreadContent,
   walBytes,
 } from "../shared/content/round-file.ts";
+import { readLentMarker } from "../shared/data-dir/loan-marker.ts";
 import { isDamage, isSqliteError } from "../shared/sqlite/engine-fault.ts";
 import { loadExtensions } from "../shared/sqlite/extension-files.ts";
 import { openConnection, pageDamage, scrub } from "../shared/sqlite/page-checksums.ts";
@@ -64,7 +65,7 @@ export class ContentSnapshot {
     this.#catalogFile = this.#connect(catalogPath(path));
   }
 
-  /** Takes the snapshots. @throws Error if a file is ahead of the catalog */
+  /** Takes the snapshots. @throws Error if a file is ahead of the catalog, or lent */
   open(): EntryId {
     const at = begin(this.#catalogFile);
     const [catalog, tokens] = [new Catalog(this.#catalogFile), new TokenReader(this.#catalogFile)];
@@ -109,11 +110,13 @@ export class ContentSnapshot {
 
   #openListed(row: CatalogRow, path: string, catalogIndex: number): Database.Database | null {
     let database: Database.Database | undefined;
+    const isLent = readLentMarker(path) !== null;
     try {
       database = this.#connect(path);
       const { index } = begin(database);
       if (index > catalogIndex) throw new Error(`database "${row.name}" already has later entries`);
       if (index >= row.appliedIndex) return database;
+      if (isLent) throw new Error(`it is applying a long write to database "${row.name}"`);
     } catch (error) {
       const isDamage =
         isSqliteError(error) && /^SQLITE_(CANTOPEN|CORRUPT|NOTADB|ERROR)/.test(error.code);

@@ -1,5 +1,5 @@
 /**
- * The main loop of the writer process.
+ * The main loop of the writer process, and of a side writer.
  *
  * It executes all received calls in order, writes their responses together, and checkpoints between
  * transactions.
@@ -15,6 +15,7 @@ import type {
   ExecuteJob,
   ExecuteOutcome,
   FileCheck,
+  LoanReport,
   SpaceLimit,
 } from "../../ports/engine.ts";
 import { invariant } from "../../std/invariant.ts";
@@ -40,7 +41,7 @@ import {
 } from "../shared/ipc/pipe-messages.ts";
 import { hostMonotonicMs } from "../shared/ipc/running-job.ts";
 import { SampleEncoder } from "../shared/ipc/sample-frames.ts";
-import { CatalogDamaged, FileChanged } from "../shared/sqlite/engine-fault.ts";
+import { CatalogDamaged, DatabaseFault, FileChanged } from "../shared/sqlite/engine-fault.ts";
 import { pageDamage } from "../shared/sqlite/page-checksums.ts";
 import { statementMeter } from "../shared/statement/statement-meter.ts";
 import { catalogDamage } from "../shared/tables/catalog.ts";
@@ -148,6 +149,8 @@ export async function runWriter(given: ChildArguments, parts: WriterParts): Prom
       if (loop?.isClosing === true) return channel.end(FROM_WRITER.closed, 0);
       return awaitClose(channel, takeCalls, lock);
     }
+    if (error instanceof DatabaseFault)
+      channel.send(FROM_WRITER.databaseFailed, 0, encodeJson(error.fault));
     return channel.end(FROM_WRITER.fault, 0, Buffer.from(describe(error)));
   }
 }
@@ -238,6 +241,8 @@ class WriterLoop {
    * earlier writers.
    */
   #health: DatabaseHealth | undefined | null = null;
+  /** The loans that were last sent to the node. */
+  #loans: LoanReport | undefined;
   #traceUntilMs = 0;
   /** The size of main that was last sent to the node. */
   #usedBytes: number | undefined;
@@ -276,14 +281,8 @@ class WriterLoop {
     channel.flushIfDue(nowMs);
     if (nowMs > this.#traceUntilMs) engine.trace = null;
     switch (type) {
-      case TO_WRITER.execute: {
-        const outcome = this.#execute(decodeJob(id, payload), nowMs);
-        // The node may replace this writer as soon as it has the outcome.
-        this.#sendHealth();
-        if (outcome.kind === "proposal" && outcome.parts !== undefined)
-          for (const part of outcome.parts) channel.send(FROM_WRITER.part, 0, part);
-        return channel.sendParts(FROM_WRITER.executed, id, encodeOutcome(outcome));
-      }
+      case TO_WRITER.execute:
+        return this.#sendOutcome(id, this.#execute(decodeJob(id, payload), nowMs));
       case TO_WRITER.unlock:
         return engine.unlock(...decodeJson<[database: string, owner: number]>(payload));
       case TO_WRITER.apply: {
@@ -296,16 +295,19 @@ class WriterLoop {
       }
       case TO_WRITER.commit: {
         const last = decodeEntryId(payload);
+        const timeMs = payload.length > 16 ? decodeJson<number>(payload.subarray(16)) : undefined;
         this.#turns.committed();
-        return engine.commit(last, () => {
+        const committed = () => {
           this.#sendSettings();
           this.#sendTables();
           channel.send(FROM_WRITER.committed, 0, encodeEntryId(last));
           this.#checkpoints.ifDue();
-        });
+        };
+        return engine.commit(last, committed, timeMs);
       }
       case TO_WRITER.recover: {
         const next = engine.recover?.(decodeEntries(payload)) ?? null;
+        this.#sendLoans();
         return channel.send(FROM_WRITER.recovered, 0, encodeJson(next));
       }
       case TO_WRITER.quarantine:
@@ -338,6 +340,27 @@ class WriterLoop {
         this.#copier?.stop(STOP_MS_MAX);
         return channel.end(FROM_WRITER.closed, 0, Buffer.from(this.#seal.close(engine) ?? ""));
       default:
+        return this.#runForLoan({ type, id, payload });
+    }
+  }
+
+  #runForLoan({ type, id, payload }: Call): void {
+    const engine = this.#engine;
+    switch (type) {
+      case TO_WRITER.lend:
+        return this.#sendOutcome(id, engine.lend?.(decodeJob(id, payload)));
+      case TO_WRITER.adopt: {
+        const job = decodeJob(id, payload);
+        invariant(job.action.kind === "batch", "the entry is sent in place of a batch");
+        return this.#sendOutcome(id, engine.adopt?.(job, job.action.batch));
+      }
+      case TO_WRITER.reclaim:
+        engine.reclaim?.(decodeJson(payload));
+        this.#sendLoans();
+        return this.#channel.send(FROM_WRITER.reclaimed, 0, payload);
+      case TO_WRITER.takeOver:
+        return engine.takeOver?.(payload);
+      default:
         invariant(false, `a frame of unknown type ${type}`);
     }
   }
@@ -358,6 +381,21 @@ class WriterLoop {
     this.#turns.record(job, outcome, tookMs);
     this.#busyUntilMs = job.timeMs + waitedMs + tookMs;
     return outcome;
+  }
+
+  #sendOutcome(id: number, outcome: ExecuteOutcome | undefined): void {
+    invariant(outcome !== undefined, "only a writer lends files");
+    // The node may replace this writer as soon as it has the outcome.
+    this.#sendHealth();
+    if (outcome.kind === "proposal" && outcome.parts !== undefined)
+      for (const part of outcome.parts) this.#channel.send(FROM_WRITER.part, 0, part);
+    this.#channel.sendParts(FROM_WRITER.executed, id, encodeOutcome(outcome));
+  }
+
+  #sendLoans(): void {
+    const { loans } = this.#engine;
+    if (loans !== this.#loans) this.#channel.send(FROM_WRITER.loans, 0, encodeJson(loans));
+    this.#loans = loans;
   }
 
   #quarantine(call: { requests: QuarantineRequest[]; lastIndex?: number }): void {
@@ -398,6 +436,7 @@ class WriterLoop {
 
   #sendTables(): void {
     this.#sendTrust();
+    this.#sendLoans();
     const tables = this.#engine.takeWrittenTables?.(this.#reportsTables);
     if (tables != null) this.#channel.send(FROM_WRITER.tablesWritten, 0, encodeJson(tables));
   }

@@ -5,19 +5,23 @@
 
 import type { Failure } from "../../model/errors.ts";
 import type { LogIndex } from "../../raft/entry.ts";
-import type { ReadGate } from "./read-gate.ts";
+import type { ReadGate, Waiter } from "./read-gate.ts";
 import type { ReadsParts } from "./reads.ts";
 
-export type Freshness = Parameters<ReadGate["admit"]>[0];
+export type Freshness = Parameters<ReadGate["admit"]>[0] & Pick<Waiter, "database">;
 
 /** The state of the files when a request passed the gate. */
 export interface LocalAdmission {
   readonly applied: LogIndex;
+  /** The databases that may lack entries up to `applied`, because a side writer has them. */
+  readonly behind: readonly string[];
   /** The maximum age of the data, or -1 if it is unknown. */
   readonly lagMs: number;
 }
 
-type Parts = Pick<ReadsParts, "environment" | "gate" | "driver" | "refuseRead" | "handleFailure">;
+interface Parts extends Pick<ReadsParts, "environment" | "gate" | "refuseRead" | "handleFailure"> {
+  readonly driver: Pick<LocalAdmission, "applied" | "behind">;
+}
 
 export class LocalGate {
   /** Called when all earlier admissions end, which is before any file is replaced. */
@@ -41,8 +45,12 @@ export class LocalGate {
     if (!this.#isServing) return done(null);
     gate.admit(freshness, {
       deadlineAtMs: environment.monotonicMs() + timeoutMs,
+      database: freshness.database,
       cancelled: false,
-      admit: (lagMs) => done(this.#isServing ? { applied: driver.applied, lagMs } : null),
+      admit: (lagMs) => {
+        const { applied, behind } = driver;
+        done(this.#isServing ? { applied, behind, lagMs } : null);
+      },
       refuse: () => done(null),
     });
   }

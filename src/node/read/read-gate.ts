@@ -32,6 +32,8 @@ export interface ReadGateParts {
     readonly revealed: LogIndex;
     /** Whether this follower's writer is applying a long write. */
     readonly isApplyingLongWrite: boolean;
+    /** The index up to which a database has all entries, or Infinity if it lacks none. */
+    completeThrough(database: string): LogIndex;
     /** Requests that the entries up to `index` be applied promptly. */
     demand(index: LogIndex): void;
     /**
@@ -58,6 +60,8 @@ export interface Waiter {
   grant?(lease: number): void;
   /** Called before `admit` if the read's round has confirmed a leader that uses no lease. */
   offer?(quorum: ReadQuorum): void;
+  /** The database that the read needs, which can lag behind the others during a long write. */
+  readonly database?: string | undefined;
   readonly deadlineAtMs: number;
   cancelled: boolean;
 }
@@ -179,7 +183,7 @@ export class ReadGate {
   }
 
   #admitStale(maxStalenessMs: number, overdue: LogIndex, waiter: Waiter): void {
-    const ageMs = this.ageMs();
+    const ageMs = this.#completeThrough(waiter) === Infinity ? this.ageMs() : Infinity;
     if (maxStalenessMs === 0 && overdue > this.#parts.driver.readable) {
       this.#applying.push({ index: overdue, start: NEVER, isOptional: true, waiters: [waiter] });
       this.#sweepLater();
@@ -323,7 +327,7 @@ export class ReadGate {
 
   #awaitIndex(index: LogIndex, start: Start, waiters: Waiter[]): void {
     const { environment, driver } = this.#parts;
-    if (driver.readable >= index) return this.#release(start, waiters);
+    if (driver.readable >= index) return this.#release(index, start, waiters);
     const why = this.#pausedWhy;
     if (why !== null) {
       return environment.defer(() => refuseEach(waiters, cannotApply(index, why)));
@@ -338,7 +342,8 @@ export class ReadGate {
     const ready = this.#applying.filter((group) => group.index <= index);
     if (ready.length === 0) return;
     this.#applying = this.#applying.filter((group) => group.index > index);
-    for (const group of ready) this.#release(group.start, group.waiters);
+    for (const { index, start, waiters, isOptional } of ready)
+      this.#release(isOptional ? 0 : index, start, waiters);
   }
 
   /**
@@ -353,10 +358,28 @@ export class ReadGate {
     for (const { index, waiters } of groups) refuseEach(waiters, cannotApply(index, why));
   }
 
-  #release(start: Start, waiters: readonly Waiter[]): void {
+  /** Admits the reads whose databases have the entries up to `index`, which is readable. */
+  #release(index: LogIndex, start: Start, waiters: readonly Waiter[]): void {
     if (start.startedAtMs > this.#confirmed.startedAtMs) this.#confirmed = start;
     const lagMs = lagOf(this.ageMs());
-    for (const waiter of waiters) if (!waiter.cancelled) waiter.admit(lagMs);
+    for (const waiter of waiters) {
+      if (waiter.cancelled) continue;
+      const complete = this.#completeThrough(waiter);
+      if (complete >= index) waiter.admit(complete === Infinity ? lagMs : -1);
+      else this.#awaitSideWriter(index, waiter);
+    }
+  }
+
+  #completeThrough({ database }: Waiter): LogIndex {
+    return database === undefined ? Infinity : this.#parts.driver.completeThrough(database);
+  }
+
+  #awaitSideWriter(index: LogIndex, waiter: Waiter): void {
+    // The leader has already executed the write.
+    waiter.forward?.();
+    if (waiter.cancelled) return;
+    this.#applying.push({ index, start: NEVER, waiters: [waiter] });
+    this.#sweepLater();
   }
 
   // --- deadlines ---------------------------------------------------------------------------------
@@ -384,7 +407,7 @@ export class ReadGate {
       this.#retry(round.context);
     }
     for (const group of this.#applying) {
-      if (group.isOptional) this.#release(group.start, group.waiters.splice(0));
+      if (group.isOptional) this.#release(0, group.start, group.waiters.splice(0));
       // Forward the reads to the leader, which has already executed the write.
       if (driver.isApplyingLongWrite) {
         for (const waiter of group.waiters) if (!waiter.cancelled) waiter.forward?.();

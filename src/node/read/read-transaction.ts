@@ -33,7 +33,7 @@ export interface ReadTransactionParts {
   readonly clientAddress: string | undefined;
   readonly environment: Environment;
   readonly readers: Readers;
-  readonly driver: { readonly applied: LogIndex };
+  readonly driver: { appliedIn(database: string): LogIndex };
   readonly admission: AdmissionControl;
   readonly metrics: NodeMetrics;
   readonly idleMs: number;
@@ -77,6 +77,10 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink, L
     this.#parts = parts;
   }
 
+  get database(): string {
+    return this.#parts.database ?? MAIN;
+  }
+
   /**
    * Counts the transaction as pending until it ends. Returns an error if it is rejected, or null if
    * it is admitted.
@@ -90,7 +94,7 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink, L
     if (this.#state === "ended") return;
     const { readers, readDeadlineMs, user, database, databaseToken } = this.#parts;
     this.#lagMs = lagMs;
-    this.#admittedIndex = this.#parts.driver.applied;
+    this.#admittedIndex = this.#parts.driver.appliedIn(this.database);
     // An empty statement makes the reader hold a snapshot.
     this.#snapshot = readers.query(
       EMPTY,

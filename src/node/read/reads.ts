@@ -29,7 +29,7 @@ export interface ReadsParts {
   readonly metrics: NodeMetrics;
   readonly gate: Pick<ReadGate, "admit" | "admitLeased" | "admitProbed" | "waiters" | "isOnLeader">;
   readonly readers: Readers;
-  readonly driver: { readonly applied: LogIndex };
+  readonly driver: { appliedIn(database: string | undefined): LogIndex };
   /** Returns the error to reject reads with, or null if this node is serving reads. */
   refuseRead(): Failure | null;
   /** See `DatabaseRepair.handleFailure`. */
@@ -80,6 +80,7 @@ const CANCELLED = failure("CANCELLED", "the caller cancelled the read");
 /** A single read, which waits at the gate and then streams its rows from a reader process. */
 export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, LimitedRead {
   readonly bytes: number;
+  readonly database: string | undefined;
   readonly deadlineAtMs: number;
   cancelled = false;
   readonly #call: QueryCall;
@@ -108,6 +109,8 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
     const { environment } = parts;
     const { readDeadlineMs } = parts.config;
     this.bytes = querySize(call) + 64;
+    this.database =
+      (call.catalog ?? call.tokens) === undefined ? (call.database ?? MAIN) : undefined;
     this.#deadlineMs =
       call.timeoutMs > 0 ? Math.min(call.timeoutMs, readDeadlineMs) : readDeadlineMs;
     this.deadlineAtMs = environment.monotonicMs() + this.#deadlineMs;
@@ -184,7 +187,7 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
   admit(lagMs: number): void {
     if (this.#ended) return;
     this.#lagMs = lagMs;
-    this.#admittedIndex = this.#parts.driver.applied;
+    this.#admittedIndex = this.#parts.driver.appliedIn(this.database);
     const limits: ReaderLimits = {
       deadlineMs: this.#deadlineMs,
       window: this.#window,

@@ -177,6 +177,10 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     this.#parts.leader.abandon(this, rollback);
   }
 
+  get bytes(): number {
+    return this.#size.bytes;
+  }
+
   get isOver(): boolean {
     return this.#state === "ended";
   }

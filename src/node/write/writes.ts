@@ -140,7 +140,8 @@ export class Writes {
 
   execute(call: ExecuteCall, sink: ExecuteSink, owner = this.#clientWrites): RunningWrite {
     const deadlineAtMs = this.#deadlineAtMs(call.timeoutMs);
-    const joined = this.#leader.joinable?.join(call, deadlineAtMs, sink) ?? null;
+    const joined =
+      this.#leader.joinableIn(databaseNameOf(call))?.join(call, deadlineAtMs, sink) ?? null;
     if (joined !== null) return joined;
     const rejected = this.#rejectBlocked(call, sink);
     if (rejected !== null) return rejected;
@@ -158,7 +159,7 @@ export class Writes {
   #record(request: WriteRequest, failure: Failure | null): string | null {
     const { metrics } = this.#parts;
     const { call, database, cost, startedAtMs } = request;
-    if (failure !== null) this.#leader.measureRunning(request);
+    if (failure !== null) this.#leader.activity.measureRunning(request);
     const bytes = "batch" in call.action ? call.action.batch : NO_BYTES;
     const durationMs = metrics.nowMs() - startedAtMs;
     const finished = { kind: "batch", bytes, database, cost, durationMs, failure } as const;
@@ -257,7 +258,7 @@ export class Writes {
         isUnwritten: (gap) => isUnwritten(this.#parts.log, this.#parts.engine, gap),
         record: (request, error) => this.#record(request, error),
         blockingMs: (idleMs): number =>
-          this.#leader.blocking.blockingMs(transaction, idleMs, false),
+          this.#leader.activity.blocking.blockingMs(transaction, idleMs, false),
         ended: () => rows?.ended(),
       },
     );

@@ -123,6 +123,7 @@ export class LockWaits {
     switch (outcome.kind) {
       case "proposal":
       case "answer":
+      case "lent":
         if (!this.isEmpty) this.#remove(rowOwner?.id ?? request.id);
         return outcome;
       case "blocked":

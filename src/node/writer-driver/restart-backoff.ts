@@ -165,7 +165,7 @@ export class RestartBackoff {
   }
 }
 
-function crashed(reason: string): Failure {
+export function crashed(reason: string): Failure {
   const message =
     "the write crashed the writer process on every attempt, so it was not applied and will not be retried";
   return failure("PROCESS_CRASHED", `${message}: ${reason}`, "not-applied", { reason });

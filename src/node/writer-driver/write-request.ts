@@ -33,6 +33,8 @@ export interface HoldingTransaction extends Listable {
   readonly openedAtMs: number | null;
   /** Whether the client has received its final response. */
   readonly isOver: boolean;
+  /** The size of its steps so far, as `TransactionSize` counts it. */
+  readonly bytes: number;
   /** Steps that are waiting for the writer. */
   readonly waiting: Deque<WriteRequest>;
   /** Fails the transaction and rolls it back in the writer. */
@@ -113,6 +115,10 @@ export class WriteRequest implements Listable {
    * database.
    */
   needsCleanWriter = false;
+  /** Whether the request has turned out to be long, and runs in a side writer from now on. */
+  isLong = false;
+  /** The earlier steps of its transaction, until a side writer has them. */
+  history: Uint8Array | null = null;
   /**
    * The request's position among all that have been sent to the writer. It is infinite until it is
    * first sent.

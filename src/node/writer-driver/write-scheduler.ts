@@ -7,7 +7,7 @@
  */
 
 import { databaseOfUser } from "../../model/database-tokens.ts";
-import { CATALOG } from "../../model/databases.ts";
+import { CATALOG, isStagingName, MAIN } from "../../model/databases.ts";
 import { type Failure, failure } from "../../model/errors.ts";
 import { batchBytes } from "../../model/write-action.ts";
 import type { LogIndex } from "../../raft/entry.ts";
@@ -52,8 +52,8 @@ class DatabaseQueue {
   readonly rowSteps = new WaitingWrites();
   holder: HoldingTransaction | null = null;
   /**
-   * The holder's last request, if its later steps must wait: the writer may return it, or other
-   * databases need turns.
+   * The holder's last request, if its later steps must wait: the writer may return it, other
+   * databases need turns, or the transaction may have to move to a side writer.
    */
   early: WriteRequest | null = null;
   /** The last entry that was proposed for this database in this term, or 0. */
@@ -64,6 +64,10 @@ class DatabaseQueue {
   mustCommit = false;
   /** Whether the queue is in one of the scheduler's lists. */
   isListed = false;
+  /** While this is positive, the database is lent, and only its long write may run. */
+  holds = 0;
+  /** The long write whose entry is waiting for its place in the log. */
+  finished: WriteRequest | null = null;
   yieldsUntilMs = 0;
   suspension: { readonly untilMs: number; readonly lengthMs: number } | null = null;
   /**
@@ -76,6 +80,7 @@ class DatabaseQueue {
   first(isDraining = false): WriteRequest | undefined {
     if (this.holder !== null)
       return this.early?.stage === "executing" ? undefined : this.holder.waiting.first();
+    if (this.holds > 0) return this.finished ?? undefined;
     const first = this.waiting.first();
     if (this.rowSteps.length === 0 || (first?.isUrgent && !isDraining)) return first;
     return this.rowSteps.first() ?? first;
@@ -87,8 +92,11 @@ class DatabaseQueue {
 }
 
 export class WriteScheduler {
+  /** Whether any named database has had a request. Until then, main can delay no other. */
+  isShared = false;
   readonly #nowMs: () => number;
   readonly #isUntrusted: (database: string) => boolean;
+  readonly #hasSideWriter: (database: string) => boolean;
   /** By database name. `sweep` removes those that are unused. */
   readonly #queues = new Map<string, DatabaseQueue>();
   readonly #catalog = new DatabaseQueue();
@@ -110,7 +118,13 @@ export class WriteScheduler {
     otherAtMs: Number.NEGATIVE_INFINITY,
   };
 
-  constructor(nowMs: () => number, isUntrusted: (database: string) => boolean) {
+  /** @param hasSideWriter whether a long request of this database can start now */
+  constructor(
+    nowMs: () => number,
+    isUntrusted: (database: string) => boolean,
+    hasSideWriter = (_database: string): boolean => true,
+  ) {
+    this.#hasSideWriter = hasSideWriter;
     this.#isUntrusted = isUntrusted;
     this.#nowMs = nowMs;
     this.#queues.set(CATALOG, this.#catalog);
@@ -195,6 +209,8 @@ export class WriteScheduler {
 
   /** Queues a request. One that has had a turn already returns to its earlier position. */
   push(request: WriteRequest): void {
+    const { database } = request;
+    this.isShared ||= database !== MAIN && database !== CATALOG && !isStagingName(database);
     this.#noteActivity(request);
     const queue = this.#queueOf(request);
     const { lost } = queue;
@@ -208,6 +224,33 @@ export class WriteScheduler {
     // The queue may have been paused for another request.
     if (request.isRowStep && this.#paused.includes(queue)) this.resume();
     this.#list(queue);
+  }
+
+  /** Keeps the requests of a lent database in their queue, until the result is called. */
+  hold(database: string): () => void {
+    const queue = this.#queueOf({ database });
+    queue.holds += 1;
+    return () => {
+      queue.holds -= 1;
+      this.#list(queue);
+    };
+  }
+
+  isHeld(database: string): boolean {
+    return (this.#queues.get(database)?.holds ?? 0) > 0;
+  }
+
+  /** Queues the long write of a lent database, once its entry is ready. Null removes it. */
+  setFinished(database: string, request: WriteRequest | null): void {
+    const queue = this.#queueOf({ database });
+    queue.finished = request;
+    this.#list(queue);
+  }
+
+  /** Whether a running step has its database's lock, and is the last one that has been sent. */
+  isAlone(step: WriteRequest): boolean {
+    const { holder, early } = this.#queueOf(step);
+    return holder === step.transaction && early === step;
   }
 
   expectReplay(lost: WriteRequest | HoldingTransaction): void {
@@ -224,9 +267,13 @@ export class WriteScheduler {
 
   /** Whether another database needs the writer. The request's own queue must not be in a list. */
   #isContended(request: WriteRequest): boolean {
+    return this.wasContended(request, this.#nowMs()) || this.hasRunnable;
+  }
+
+  /** Whether another database has been active since this time. */
+  wasContended(request: WriteRequest, sinceMs: number): boolean {
     const { database, atMs, otherAtMs } = this.#active;
-    const idleMs = this.#nowMs() - (database === request.database ? otherAtMs : atMs);
-    return idleMs < ACTIVE_MS || this.hasRunnable;
+    return sinceMs - (database === request.database ? otherAtMs : atMs) < ACTIVE_MS;
   }
 
   /** Call this when an open transaction has queued a step. */
@@ -345,7 +392,7 @@ export class WriteScheduler {
       this.#list(queue);
       isWaiting ||= step !== undefined || queue.waiting.length + queue.rowSteps.length > 0;
       if (nowMs > (queue.suspension?.untilMs ?? 0) + REMEMBER_MS) queue.suspension = null;
-      const isUsed = queue.isListed || queue.isDirty || queue.holder !== null;
+      const isUsed = queue.isListed || queue.isDirty || queue.holder !== null || queue.holds > 0;
       const isPenalized = queue.yieldsUntilMs > 0 || queue.suspension !== null;
       if (!isUsed && !isPenalized && nowMs >= this.#replaysUntilMs && name !== CATALOG)
         this.#queues.delete(name);
@@ -377,25 +424,31 @@ export class WriteScheduler {
       if (request === undefined || this.#yields(queue, request)) queue.isListed = false;
       else if (this.#isBlocked(queue, request)) this.#blocked.push(queue);
       else if (this.isLocked && queue !== this.#catalog) this.#paused.push(queue);
-      else if (onlySteps && queue.holder === null && !(isDraining && request.isRowStep))
+      else if (onlySteps && !this.#isBegun(queue) && !(isDraining && request.isRowStep))
         this.#paused.push(queue);
       else return this.#take(queue, request);
     }
     return undefined;
   }
 
+  /** Whether the queue's next request continues a transaction or a long write. */
+  #isBegun({ holder, finished }: DatabaseQueue): boolean {
+    return holder !== null || finished !== null;
+  }
+
   #yields(queue: DatabaseQueue, request: WriteRequest): boolean {
-    const { yieldsUntilMs, holder } = queue;
-    if (holder !== null || request.isUrgent) return false;
+    const { yieldsUntilMs } = queue;
+    if (request.isLong && !this.#hasSideWriter(request.database)) return true;
+    if (this.#isBegun(queue) || request.isUrgent) return false;
     // The next sweep rejects it.
     if (this.#isSuspended(queue, request)) return true;
-    if (yieldsUntilMs === 0 || this.#nowMs() >= yieldsUntilMs) return false;
+    if (request.isLong || yieldsUntilMs === 0 || this.#nowMs() >= yieldsUntilMs) return false;
     // Otherwise each step of an open transaction could wait for a slow write.
     return this.#holders.size > 0 || this.#isContended(request);
   }
 
   #isBlocked(queue: DatabaseQueue, request: WriteRequest): boolean {
-    if (!this.isDirty) return false;
+    if (!this.isDirty || queue.finished !== null) return false;
     if (request.needsCleanWriter || (request.isUrgent && request.needsOwnTransaction)) return true;
     if (queue.holder !== null) return false;
     const { action } = request.call;
@@ -407,8 +460,9 @@ export class WriteScheduler {
 
   #take(queue: DatabaseQueue, request: WriteRequest): WriteRequest {
     const { transaction } = request;
-    (queue.holder?.waiting ?? queue.listOf(request)).shift();
-    request.stage = "executing";
+    if (queue.finished === request) queue.finished = null;
+    else (queue.holder?.waiting ?? queue.listOf(request)).shift();
+    if (!request.isOver) request.stage = "executing";
     this.#noteActivity(request);
     request.turn = Math.min(request.turn, ++this.#turns);
     if (transaction === null) {
@@ -417,9 +471,9 @@ export class WriteScheduler {
       this.#hasSetting = request.isSetting;
     } else if (request.isProvisional) {
       queue.holder = transaction;
-      queue.early = this.isDirty || this.#isContended(request) ? request : null;
+      queue.early = this.isShared || this.isDirty ? request : null;
       this.#holders.add(transaction);
-    } else this.release(transaction);
+    } else if (!this.release(transaction)) this.#markDirty(queue);
     queue.isListed = false;
     this.#list(queue);
     return request;

@@ -1,7 +1,7 @@
 /**
  * Manages the writer process and keeps its database in sync with the log.
  * This file handles the process's lifecycle and all state transitions. `writer-follower.ts` applies
- * committed entries, and `writer-leader.ts` executes new requests.
+ * committed entries, `writer-leader.ts` executes new requests, and `loans.ts` has the side writers.
  */
 
 import type { Failure } from "../../model/errors.ts";
@@ -22,14 +22,15 @@ import type { Configuration, EntryId, LogIndex, NodeId } from "../../raft/entry.
 import { toError } from "../../std/error-message.ts";
 import type { LongWrite } from "../../wire/generated/messages.ts";
 import type { WriterRestart } from "../node-metrics.ts";
+import { Loans, type LoansParts } from "./loans.ts";
 import { RestartBackoff } from "./restart-backoff.ts";
 import { WriterFollower, type WriterFollowerParts } from "./writer-follower.ts";
 import { WriterLeader, type WriterLeaderParts } from "./writer-leader.ts";
 import { type RunningKind, WriterProgress } from "./writer-state.ts";
 
-export interface WriterDriverParts extends WriterLeaderParts, WriterFollowerParts {
-  readonly engine: Pick<Engine, "openWriter" | "untrusted">;
-  isLowOnSpace(): boolean;
+export interface WriterDriverParts extends WriterLeaderParts, WriterFollowerParts, LoansParts {
+  readonly engine: Pick<Engine, "openWriter" | "openSideWriter" | "untrusted" | "readCommitTime">;
+  readonly log: WriterLeaderParts["log"];
   readonly events: WriterDriverEvents;
 }
 
@@ -39,6 +40,8 @@ export interface WriterDriverEvents {
    * if that is known.
    */
   applied(index: LogIndex, tables: readonly string[] | null): void;
+  /** See `LoansParts`. */
+  loanAdvanced?(): void;
   /** All entries up to this index are durable in the databases' files. */
   checkpointed(index: LogIndex): void;
   /** Reports the cluster settings that are stored in the database. */
@@ -80,6 +83,7 @@ export class WriterDriver {
   /** Accepts write requests. They are queued until the writer is in the `leading` state. */
   readonly leader: WriterLeader;
   readonly #follower: WriterFollower;
+  readonly #loans: Loans;
   readonly #progress = new WriterProgress();
   readonly #parts: WriterDriverParts;
   readonly #backoff: RestartBackoff;
@@ -119,7 +123,13 @@ export class WriterDriver {
     if (parts.isReadLocally) this.#progress.readUntilMs = Number.POSITIVE_INFINITY;
     this.#backoff = new RestartBackoff(parts.environment, parts.events.paused);
     this.#follower = new WriterFollower(parts, this.#progress, pump);
+    this.#loans = new Loans(parts, this.#progress, {
+      pump,
+      quarantine: (request) => this.quarantine(request),
+      hold: (database) => this.leader.hold(database),
+    });
     this.leader = new WriterLeader(parts, this.#progress, {
+      loans: this.#loans,
       pump,
       progressed: () => this.#backoff.reset(),
       replaceWriter: (cause, reason) => this.#replace(cause, reason),
@@ -145,7 +155,30 @@ export class WriterDriver {
   }
 
   get isApplyingLongWrite(): boolean {
-    return this.#follower.isApplyingLongWrite;
+    return this.#follower.isApplyingLongWrite || this.#loans.isWaiting;
+  }
+
+  /** See `Loans.completeThrough`. */
+  completeThrough(database: string): LogIndex {
+    return this.#loans.completeThrough(database);
+  }
+
+  /** Returns the index that a read of a database, or of the catalog, must see if it begins now. */
+  appliedIn(database: string | undefined): LogIndex {
+    const { applied } = this.#progress;
+    return database === undefined
+      ? applied
+      : Math.min(applied, this.#loans.lowestIndexOf(database));
+  }
+
+  /** See `Loans.behind`. */
+  get behind(): string[] {
+    return this.#loans.behind;
+  }
+
+  /** The long write that a side writer is applying. */
+  get longWriteAside(): LongWrite | undefined {
+    return this.#loans.longWriteIn();
   }
 
   get longWrite(): LongWrite | undefined {
@@ -167,11 +200,13 @@ export class WriterDriver {
     this.leader.stop();
     this.#backoff.cancel();
     const { kind, writer } = this.#progress.state;
-    if (writer === null && kind !== "suspended") return this.#parts.environment.defer(done);
+    if (writer === null && kind !== "suspended")
+      return this.#loans.end(() => this.#parts.environment.defer(done));
     this.#onStopped = done;
-    if (kind === "leading" && !this.leader.isClean) writer.kill();
-    else writer?.close();
+    const mustKill = kind === "leading" && !this.leader.isClean;
     this.#enter("halted");
+    // The writer records the state of all files, so no side writer may change one afterward.
+    this.#loans.end(() => (mustKill ? writer?.kill() : writer?.close()));
   }
 
   /** Kills the writer permanently, without closing the database. */
@@ -186,7 +221,7 @@ export class WriterDriver {
     this.#progress.state = { kind: "suspended", writer: null };
     this.#parts.events.suspended?.();
     this.#backoff.cancel();
-    this.leader.requeue();
+    this.#requeue();
     writer?.kill();
   }
 
@@ -222,10 +257,14 @@ export class WriterDriver {
 
   /** Takes a database out of service. */
   quarantine(request: QuarantineRequest): void {
-    if (this.#quarantines.some(({ id }) => id === request.id)) return;
-    this.#quarantines = [...this.#quarantines, request];
+    const isLent = this.#loans.has(request.id);
+    if (this.#quarantines.some(({ id }) => id === request.id)) {
+      if (!isLent) return;
+    } else this.#quarantines = [...this.#quarantines, request];
     const { kind, writer } = this.#progress.state;
-    if (kind !== "starting") writer?.quarantine?.([request]);
+    // Only the recovery of a new writer can save the entries that the file lacks.
+    if (isLent) this.#replace("rollback", "a lent database must be quarantined");
+    else if (kind !== "starting") writer?.quarantine?.([request]);
   }
 
   /** @returns false if no writer can take the job now */
@@ -340,9 +379,11 @@ export class WriterDriver {
     this.leader.advanceChain();
     switch (this.#progress.state.kind) {
       case "leading":
+        this.#loans.pump();
         return this.leader.pump();
       case "following":
-        if (!this.#follower.catchUp(this.leader.isElected)) return;
+        this.#loans.pump();
+        if (!this.#follower.catchUp(this.leader.isElected, this.#loans.holdsEntries)) return;
         this.#backoff.recovered();
         if (!this.leader.isCaughtUp) return;
         this.#enter("leading");
@@ -354,6 +395,13 @@ export class WriterDriver {
   #enter(kind: RunningKind): void {
     const { writer } = this.#progress.state;
     if (writer !== null) this.#progress.state = { kind, writer };
+    if (kind === "halted") this.#loans.end();
+  }
+
+  /** Ends the work of a writer that is gone, and of its side writers. */
+  #requeue(keepsBegins = false): void {
+    this.#loans.end();
+    this.leader.requeue(keepsBegins);
   }
 
   #open(): void {
@@ -366,6 +414,10 @@ export class WriterDriver {
       (...args: A): void => {
         if (this.#progress.state.writer === writer) handle(...args);
       };
+    const ifWorking = <A extends unknown[]>(handle: (...args: A) => void) =>
+      ifCurrent((...args: A) => {
+        if (this.#progress.state.kind !== "halted") handle(...args);
+      });
     let opened: EngineState | null = null;
     this.#using = 0;
     const writerEvents: WriterEvents = {
@@ -380,6 +432,8 @@ export class WriterDriver {
       using: ifCurrent((id) => {
         this.#using = id;
       }),
+      loans: ifWorking((report) => this.#loans.reported(report)),
+      reclaimed: ifWorking((id) => this.#loans.reclaimed(id)),
       recovered: ifCurrent((next) => this.#recover(opened as EngineState, next)),
       executed: ifCurrent((id, outcome, samples) => this.leader.executed(id, outcome, samples)),
       applied: ifCurrent((last, mismatch) => this.#batchApplied(last, mismatch)),
@@ -387,7 +441,10 @@ export class WriterDriver {
       tablesWritten: ifCurrent((tables) => {
         this.#tablesWritten = tables;
       }),
-      settings: ifCurrent((settings) => events.settings(settings)),
+      settings: ifCurrent((settings) => {
+        events.settings(settings);
+        this.leader.usersChanged(settings.users);
+      }),
       checkpointed: ifCurrent((index) => events.checkpointed(index)),
       changed: ifCurrent((what) => {
         if (this.#progress.state.kind === "starting" && opened !== null)
@@ -415,7 +472,9 @@ export class WriterDriver {
     this.#isAfterCrash = false;
     writer.quarantine?.(this.#quarantines, this.#parts.log.lastIndex());
     const mayLackEntries = (state.floor ?? state.appliedIndex) < state.appliedIndex;
-    if (this.#isRecovered || !mayLackEntries || state.changed !== undefined) this.#ready(state);
+    if (state.hasLoans !== true) this.#loans.reported({ behind: [], isWaiting: false });
+    const isComplete = state.hasLoans !== true && (this.#isRecovered || !mayLackEntries);
+    if (isComplete || state.changed !== undefined) this.#ready(state);
     else writer.recover?.([]);
   }
 
@@ -471,6 +530,7 @@ export class WriterDriver {
   }
 
   #batchApplied(last: EntryId, mismatch: DigestMismatch | null): void {
+    if (this.#loans.isWaiting) this.#follower.resend();
     this.#follower.endBatch(last.index);
     if (mismatch !== null) this.#enter("halted");
     // Parts are no progress, because the entry that ends their chain may crash every writer.
@@ -503,7 +563,7 @@ export class WriterDriver {
     // A caller whose transaction fails now may send its next request at once, which must not reach
     // the old writer.
     this.#enter("starting");
-    this.leader.requeue(cause !== "crash");
+    this.#requeue(cause !== "crash");
     this.#open();
     writer?.kill();
   }
@@ -537,7 +597,7 @@ export class WriterDriver {
     }
     logger.warn({ reason, applied: this.applied }, action.message);
     events.restarted("crash");
-    this.leader.requeue();
+    this.#requeue();
     this.leader.rejectWaiting(action);
     this.#backoff.schedule(action, () => this.#open());
   }

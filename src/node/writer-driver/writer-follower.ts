@@ -115,20 +115,26 @@ export class WriterFollower {
   /**
    * Sends the next batch if one is due. Returns true if the writer is idle and has applied every
    * applicable entry.
+   * @param isHeld see `Loans.holdsEntries`
    */
-  catchUp(isElected: boolean): boolean {
+  catchUp(isElected: boolean, isHeld = false): boolean {
     const { applied, committing, applicable, demanded } = this.#progress;
     // If this node has just stepped down, its last COMMIT may still be in progress.
     if (this.#applyingSinceMs !== null || committing > applied) return false;
     if (Math.max(applied, this.#sent) >= applicable) return true;
     const isUrgent = isElected || demanded > applied;
-    if (isUrgent || this.#throttle === null) this.#applyNext(isUrgent);
+    if (!isHeld && (isUrgent || this.#throttle === null)) this.#applyNext(isUrgent);
     return false;
   }
 
   /** Records that there is a new writer, which has no batch and no parts. */
   writerOpened(): void {
     this.endBatch(this.#sent);
+  }
+
+  /** Makes the next batch begin after the applied index, because the writer has stopped early. */
+  resend(): void {
+    this.#sent = 0;
   }
 
   /** Records that no batch is in progress, and how far the writer has applied the log. */

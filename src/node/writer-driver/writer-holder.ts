@@ -12,6 +12,8 @@ export interface WriterHolder {
   readonly state: "running" | "waiting" | "idle";
   /** Set if it locks rows. `heldMs` is then the time for which a request has waited for it. */
   readonly locksRows?: true;
+  /** Set if it is in a side writer, where it delays only its own database. */
+  readonly isAside?: true;
 }
 
 /**
@@ -19,7 +21,8 @@ export interface WriterHolder {
  * user.
  */
 export function describeHolder(id: string, holder: WriterHolder): string {
-  const { request, heldMs, state, locksRows } = holder;
+  const { request, heldMs, state, locksRows, isAside } = holder;
   const what = `${state === "idle" ? "idle " : ""}${request.describe().kind} ${id}`;
-  return `${what} has held ${locksRows ? "a lock" : "the writer"} for ${(heldMs / 1_000).toFixed(1)} s`;
+  const held = locksRows ? "a lock" : isAside ? "its database" : "the writer";
+  return `${what} has held ${held} for ${(heldMs / 1_000).toFixed(1)} s`;
 }

@@ -8,13 +8,15 @@
  * replacement applies the whole log before it executes a request.
  */
 
-import { databaseOfUser, writeTimeout } from "../../model/database-tokens.ts";
-import { type Failure, failure, toFailure } from "../../model/errors.ts";
-import { limitExceeded, wasSmall } from "../../model/limits.ts";
-import { type StatementSample, totalMsOf } from "../../model/statement-sample.ts";
+import { databaseOfUser } from "../../model/database-tokens.ts";
+import { CATALOG, isStagingName } from "../../model/databases.ts";
+import type { Failure } from "../../model/errors.ts";
+import { wasSmall } from "../../model/limits.ts";
+import type { StatementSample } from "../../model/statement-sample.ts";
 import { aborted, rolledBackByStatement, WRITER_EXITED } from "../../model/transaction-ends.ts";
-import { TURN_MS } from "../../model/write-action.ts";
-import type { Engine, ExecuteOutcome } from "../../ports/engine.ts";
+import { ANONYMOUS, includesRole, roleOf, type Users, userOfToken } from "../../model/users.ts";
+import { isStep, MOVABLE_BYTES_MAX, TURN_MS } from "../../model/write-action.ts";
+import type { Engine, ExecuteOutcome, Writer } from "../../ports/engine.ts";
 import type { Environment, Logger, Timer } from "../../ports/environment.ts";
 import type { Log } from "../../ports/log.ts";
 import type { EntryId, LogIndex } from "../../raft/entry.ts";
@@ -25,41 +27,33 @@ import { CachedClock } from "../time/cached-clock.ts";
 import type { LogClock } from "../time/log-clock.ts";
 import type { Chain } from "../write/chain.ts";
 import { type Proposals, UNCOMMITTED } from "../write/proposals.ts";
-import { BlockingMeter } from "./blocking-meter.ts";
+import { Execution, type ExecutionLimits, MAY_APPLY, tooMuchMemory } from "./execution.ts";
 import { GroupCommit } from "./group-commit.ts";
+import type { Loans } from "./loans.ts";
 import { LockWaits } from "./lock-waits.ts";
+import { LongWrites, type Proposal } from "./long-writes.ts";
 import {
-  describeLimit,
   INTERRUPT_CPU_MS_MAX,
   INTERRUPT_MS_MAX,
   RUN_MS_MIN,
   SETTING_WAIT_MS,
-  SLOW_CPU_MS_MIN,
   STOP_REASONS,
-  type Stop,
+  type StopReason,
 } from "./run-limits.ts";
 import { CANCELLED } from "./waiting-writes.ts";
-import {
-  type HoldingTransaction,
-  isSameSession,
-  queueTimeout,
-  type WriteRequest,
-} from "./write-request.ts";
+import { type HoldingTransaction, isSameSession, type WriteRequest } from "./write-request.ts";
 import { WriteScheduler } from "./write-scheduler.ts";
-import { LONG_WRITE_MS } from "./writer-follower.ts";
-import { describeHolder, type WriterHolder } from "./writer-holder.ts";
+import { WriterActivity } from "./writer-activity.ts";
 import type { WriterProgress } from "./writer-state.ts";
 
-export interface WriterLeaderParts {
+export interface WriterLeaderParts extends ExecutionLimits {
   readonly log: Log;
-  readonly engine: Pick<Engine, "untrusted">;
+  readonly engine: Pick<Engine, "untrusted" | "readCommitTime">;
   readonly environment: Environment;
   readonly logger: Logger;
   /** Receives the outcome of each executed request. */
   readonly proposals: Pick<Proposals, "propose" | "chain" | "await" | "respond">;
   readonly clock: Pick<LogClock, "timeMs">;
-  readonly writeDeadlineMs: number;
-  readonly procedureDeadlineMs: number;
   /** Returns the maximum memory that the writer process may use while it executes a request. */
   memoryBytes(): number;
   /** Returns the request's ID in `balsa activity`. */
@@ -73,6 +67,7 @@ export interface WriterLeaderParts {
 
 /** Callbacks into the writer driver. */
 interface Driver {
+  readonly loans: Pick<Loans, "borrow" | "adopted" | "discard" | "longWriteIn">;
   pump(): void;
   progressed(): void;
   replaceWriter(cause: WriterRestart, reason: string): void;
@@ -81,17 +76,17 @@ interface Driver {
 /** Before a leadership handover, the leader only finishes the work that it has begun. */
 type Handover = { readonly kind: "none" | "drained" } | { readonly kind: "draining"; done(): void };
 
-type Proposal = Extract<ExecuteOutcome, { kind: "proposal" }>;
+/** A running request that the writer has been asked to interrupt. */
+interface Stop {
+  readonly why: StopReason;
+  /** The monotonic time and the writer's `busyMs` at which the process is killed instead. */
+  readonly killAtMs: number;
+  readonly killAtBusyMs: number;
+}
 
 const DEADLINE_CHECK_INTERVAL_MS = 50;
-/**
- * A blocking request is logged only after this long. If it has run for less, the timeouts are due
- * to a long queue.
- */
-const LOG_HOLDER_AFTER_MS = 1_000;
 const NODE_FAULTS = new Set<Failure["code"]>(["NO_SPACE", "DATABASE_REPAIRING"]);
 const TOO_MUCH_MEMORY = "a write used too much memory";
-const MAY_APPLY = "The write may still be applied";
 
 export class WriterLeader {
   /** Requests that were sent to the writer process and have no outcome yet, in order. */
@@ -99,6 +94,7 @@ export class WriterLeader {
   readonly #scheduler = new WriteScheduler(
     () => this.#clock.nowMs(),
     (database) => this.#parts.engine.untrusted?.has(database) === true,
+    (database) => this.#long.mayStart(database),
   );
   readonly rowLocks = new LockWaits({
     scheduler: this.#scheduler,
@@ -110,12 +106,9 @@ export class WriterLeader {
     },
     warn: (facts, message) => this.#parts.logger.warn(facts, message),
   });
-  readonly blocking = new BlockingMeter({
-    scheduler: this.#scheduler,
-    rowLocks: this.rowLocks,
-    executing: this.executing,
-    nowMs: () => this.#clock.nowMs(),
-  });
+  readonly activity: WriterActivity;
+  readonly #execution: Execution;
+  readonly #long: LongWrites;
   readonly #group: GroupCommit;
   readonly #parts: WriterLeaderParts;
   readonly #progress: WriterProgress;
@@ -133,22 +126,10 @@ export class WriterLeader {
   #lastWritten: LogIndex = 0;
   /** The log time of the last request. It never decreases. */
   #timeMs = 0;
-  /** When the first request in `executing` started to run. */
-  #headSinceMs = 0;
   #deadlineCheck: Timer | null = null;
   /** When each administrative request was first seen waiting. */
   readonly #urgentSinceMs = new WeakMap<WriteRequest, number>();
   #stop: Stop | null = null;
-  #loggedHolderId: string | null = null;
-  /**
-   * Whether the writer has loaded its procedures. The time that this takes does not count against
-   * the first call.
-   */
-  #hasProcedures = false;
-  /** The call that waited for the import. */
-  #firstCall: WriteRequest | undefined;
-  /** The call that had exceeded its time limit at the last check. */
-  #overdueCall: WriteRequest | null = null;
   /**
    * The large transaction whose entries are being proposed. It outlasts its writer, so only another
    * entry can leave a chain unfinished.
@@ -163,6 +144,43 @@ export class WriterLeader {
     this.#driver = driver;
     this.#group = new GroupCommit(progress);
     this.#clock = new CachedClock(parts.environment);
+    this.#execution = new Execution(parts, this.executing);
+    this.#long = new LongWrites({
+      limits: parts,
+      engine: parts.engine,
+      loans: driver.loans,
+      scheduler: this.#scheduler,
+      nowMs: () => this.#clock.nowMs(),
+      memoryBytes: parts.memoryBytes,
+      measured: (request, samples) => this.activity.measured(request, samples, false),
+      executed: (request, outcome) => {
+        this.#scheduler.executed(request);
+        this.#handle(
+          request,
+          outcome.kind === "broken" ? { ...outcome, scope: "database" } : outcome,
+        );
+      },
+      lost: (...lost) => this.#lostAside(...lost),
+      pump: driver.pump,
+    });
+    this.activity = new WriterActivity({
+      environment: parts.environment,
+      logger: parts.logger,
+      idOf: parts.idOf,
+      scheduler: this.#scheduler,
+      rowLocks: this.rowLocks,
+      execution: this.#execution,
+      long: this.#long,
+      loans: driver.loans,
+      nowMs: () => this.#clock.nowMs(),
+      isLeading: () => this.#isLeading,
+      large: () => this.#large?.request,
+    });
+  }
+
+  /** See `WriteScheduler.hold`. */
+  hold(database: string): () => void {
+    return this.#scheduler.hold(database);
   }
 
   get isElected(): boolean {
@@ -212,68 +230,10 @@ export class WriterLeader {
     return this.#progress.state.kind === "leading";
   }
 
-  /** Whether a transaction holds the lock of this database, or writes wait for its rows. */
+  /** Whether a transaction or a long write holds this database, or writes wait for its rows. */
   isLocked(database: string): boolean {
-    if (this.rowLocks.hasWaiters(database)) return true;
+    if (this.rowLocks.hasWaiters(database) || this.#scheduler.isHeld(database)) return true;
     return this.#isHeld && this.#scheduler.holderOf(database) !== null;
-  }
-
-  /**
-   * Lists the queued and executing requests. For a transaction step, the transaction itself is
-   * listed.
-   */
-  requests(): (WriteRequest | HoldingTransaction)[] {
-    const all = [
-      ...this.executing.toArray(),
-      ...this.#scheduler.waiting(),
-      ...this.rowLocks.waiting(),
-    ];
-    if (this.#large !== null) all.unshift(this.#large.request);
-    return all.map(({ whole }) => whole).filter(({ isOver }) => !isOver);
-  }
-
-  /** Lists the running request and the open transactions. */
-  holders(): WriterHolder[] {
-    if (!this.#isLeading) return [];
-    const all = new Set([this.#running, ...this.#scheduler.holders]);
-    const sent = new Set(this.executing.toArray().map(({ transaction }) => transaction));
-    const found = [...all].flatMap((each) => (each === null ? [] : this.#describe(each, sent)));
-    return [...found, ...this.rowLocks.holders(new Set(this.requests()), all)];
-  }
-
-  /**
-   * Returns what a request is waiting for: the transaction in its database, or else the running
-   * request.
-   */
-  blockerOf(request: WriteRequest | HoldingTransaction): WriterHolder["request"] | null {
-    const holder = this.#scheduler.holderOf(request.database);
-    const isBehind = holder !== null && holder !== request && holder.openedAtMs !== null;
-    const blocker = this.rowLocks.blockerOf(request) ?? (isBehind ? holder : this.#running);
-    return this.#isLeading && blocker !== request ? blocker : null;
-  }
-
-  /** Adds the time of a request that has failed while the writer is still executing it. */
-  measureRunning({ cost, whole }: WriteRequest): void {
-    if (this.executing.first()?.cost !== cost) return;
-    cost.unmeasuredMs = this.#clock.nowMs() - this.#headSinceMs;
-    cost.blockingMs += this.blocking.blockingMs(whole, cost.unmeasuredMs, true);
-  }
-
-  get #running(): WriterHolder["request"] | null {
-    const head = this.#large?.request ?? this.executing.first();
-    return head?.whole ?? null;
-  }
-
-  /** @param sent the transactions that have a step in the writer */
-  #describe(request: WriterHolder["request"], sent: ReadonlySet<unknown>): WriterHolder {
-    const nowMs = this.#parts.environment.monotonicMs();
-    const isHolder = "openedAtMs" in request && !this.rowLocks.has(request);
-    const transaction = isHolder ? request : null;
-    const isRunning = request === this.#running;
-    const heldMs = nowMs - (transaction?.openedAtMs ?? (isRunning ? this.#headSinceMs : nowMs));
-    if (isRunning) return { request, heldMs, state: "running" };
-    const isIdle = transaction?.waiting.length === 0 && !sent.has(request);
-    return { request, heldMs, state: isIdle ? "idle" : "waiting" };
   }
 
   /** The last entry that this node has proposed, in the term in which it led. */
@@ -316,7 +276,9 @@ export class WriterLeader {
   /** Rolls back an aborted transaction if it still has its lock. */
   abandon(transaction: HoldingTransaction, rollback: WriteRequest): void {
     if (!this.#scheduler.release(transaction)) return rollback.done(new Uint8Array(0), 0);
-    this.#execute(rollback);
+    // A side writer rolls back when it ends.
+    if (this.#long.in(transaction.database) === transaction) rollback.done(new Uint8Array(0), 0);
+    else this.#execute(rollback);
     this.#driver.pump();
   }
 
@@ -334,17 +296,20 @@ export class WriterLeader {
     if (error === undefined) return;
     request.isDiscarded = true;
     request.fail(error);
+    this.#long.sweep();
   }
 
   /** Cancels a request whose connection is lost, unless it is running and can be resent. */
   disconnected(request: WriteRequest): void {
-    if (request !== this.joinable) this.cancel(request);
+    if (request !== this.joinableIn(request.database)) this.cancel(request);
   }
 
-  /** The running request, if a resent copy of it would share its outcome. */
-  get joinable(): WriteRequest | null {
-    const head = this.executing.first();
-    return head?.isJoinable === true && this.#stop?.cause !== "deadline" ? head : null;
+  /** Returns the running request, if a resent copy of it would share its outcome. */
+  joinableIn(database: string): WriteRequest | null {
+    const aside = this.#long.runningIn(database);
+    const head = aside ?? this.executing.first();
+    const isStopping = aside === undefined && this.#stop?.why.cause === "deadline";
+    return head?.isJoinable === true && !isStopping ? head : null;
   }
 
   /**
@@ -390,7 +355,8 @@ export class WriterLeader {
     // committed.
     const wasClean = !this.#isHeld && this.isClean && this.rowLocks.isEmpty;
     this.#loseTransactions("the node is no longer the leader");
-    const rejected = [...this.executing.drain(), ...(keepWaiting ? [] : this.#scheduler.drain())];
+    const rejected = [...this.#long.end(false), ...this.executing.drain()];
+    if (!keepWaiting) rejected.push(...this.#scheduler.drain());
     if (this.#large !== null) rejected.unshift(this.#large.request);
     this.#large = null;
     this.#postponed.drain();
@@ -412,16 +378,23 @@ export class WriterLeader {
     this.#noop = null;
   }
 
+  /** Makes the writer check again the long writes whose users may have lost their access. */
+  usersChanged(users: Users): void {
+    this.#long.retryWhere(({ user, token }) => {
+      if (user === ANONYMOUS || databaseOfUser(user) !== null) return false;
+      const hasToken = token === undefined || userOfToken(users, token, this.#timeMs) === user;
+      return !hasToken || !includesRole(roleOf(users, user) ?? "read", "write");
+    });
+  }
+
   proceduresLoaded(): void {
-    this.#hasProcedures = true;
-    this.#firstCall = this.executing.first();
-    this.#headSinceMs = this.#clock.nowMs();
+    this.#execution.proceduresLoaded(this.#clock.nowMs());
   }
 
   /** Keeps the commit of a large write from counting against the request that waits for it. */
   committing(): void {
     this.#stop = null;
-    this.#headSinceMs = this.#clock.nowMs();
+    this.#execution.headSinceMs = this.#clock.nowMs();
   }
 
   advanceTime(timeMs: number): void {
@@ -434,13 +407,12 @@ export class WriterLeader {
    *   queue
    */
   requeue(keepsBegins = false): void {
-    this.#hasProcedures = false;
     this.#stop = null;
     if (this.#large !== null) this.#large.chain.mayRestart = false;
     this.#postponed.drain();
     this.rowLocks.lose(aborted(WRITER_EXITED));
     for (const holder of this.#scheduler.holders) this.#scheduler.expectReplay(holder);
-    for (const request of this.executing.drain()) {
+    for (const request of [...this.#long.end(true), ...this.#execution.lose()]) {
       if (request.crashes > 1 && request.isOver) this.#scheduler.suspend(request);
       if (request.call.action.kind === "commit") this.#scheduler.expectReplay(request);
       const { transaction, call, isOver } = request;
@@ -461,6 +433,7 @@ export class WriterLeader {
 
   /** Sends queued requests to the writer, and sends a COMMIT when one is possible and due. */
   pump(): void {
+    this.#long.sweep();
     while (this.#large === null) {
       const isDue = this.#hasUncommitted && this.#isCommitDue();
       // Open transactions continue until the COMMIT can be sent.
@@ -474,7 +447,7 @@ export class WriterLeader {
         this.#execute(request);
       }
       this.#includeOtherEntries();
-      const isDone = isDraining && this.isClean && !this.#isHeld;
+      const isDone = isDraining && this.isClean && !this.#isHeld && this.#long.size === 0;
       if (this.#handover.kind === "draining" && isDone && !this.rowLocks.transactions().length) {
         this.#parts.environment.defer(this.#handover.done);
         this.#handover = { kind: "drained" };
@@ -546,38 +519,43 @@ export class WriterLeader {
     const nowMs = this.#clock.nowMs();
     this.#group.open(nowMs);
     this.#group.add();
-    if (this.executing.length === 0) this.#headSinceMs = nowMs;
     request.stage = "executing";
-    request.cost.retried();
-    this.executing.push(request);
+    this.#execution.sent(request, nowMs);
     this.advanceTime(this.#parts.clock.timeMs(nowMs));
     const isEarly = request.isProvisional && this.#scheduler.isDirty;
     const job = request.toJob(this.#timeMs, this.#parts.environment.seed(), isEarly);
-    this.#progress.state.writer?.execute(job);
+    const { writer } = this.#progress.state;
+    const payload = this.#long.takes(request) ? this.#long.sent(request, job) : undefined;
+    if (payload == null) request.cost.retried();
+    if (payload === undefined) writer?.execute(job);
+    else if (payload === null) writer?.lend?.(job);
+    else writer?.adopt?.(job, payload);
     this.#scheduleDeadlineCheck();
   }
 
   /** Handles the writer's outcome for the oldest executing request. */
   executed(id: number, received: ExecuteOutcome, samples?: StatementSample[]): void {
     if (this.#large !== null) return this.#postponed.push([id, received, samples]);
-    const { proposals, events } = this.#parts;
     const request = this.executing.shift();
     if (request === undefined || request.id !== id) {
-      return events.broken(new Error(`the writer answered request ${id} out of order`));
+      return this.#parts.events.broken(new Error(`the writer answered request ${id} out of order`));
     }
-    if (samples !== undefined) {
-      request.cost.executed(samples);
-      request.cost.blockingMs += this.blocking.blockingMs(request.whole, totalMsOf(samples), true);
-    }
+    if (samples !== undefined) this.activity.measured(request, samples, true);
     const stop = this.#stop;
     this.#stop = null;
     if (request.isDiscarded && received.kind === "proposal")
       return this.#driver.replaceWriter("cancel", STOP_REASONS.cancel);
-    this.#scheduler.executed(request);
+    if (received.kind !== "lent") this.#scheduler.executed(request);
     this.#driver.progressed();
-    this.#headSinceMs = this.#clock.nowMs();
+    this.#execution.headSinceMs = this.#clock.nowMs();
+    this.#handle(request, this.#long.received(request, received), stop?.why);
+  }
+
+  /** Acts on an outcome of the writer or of a side writer. */
+  #handle(request: WriteRequest, received: ExecuteOutcome, stopped?: StopReason): void {
+    const { proposals } = this.#parts;
     const outcome = this.rowLocks.executed(request, received);
-    if (outcome === null) return this.#driver.pump();
+    if (outcome === null || outcome.kind === "lent") return this.#driver.pump();
     if (outcome.kind === "proposal" && outcome.parts !== undefined) {
       request.stage = "proposed";
       const chain = proposals.chain([...outcome.parts, outcome.payload]);
@@ -596,9 +574,11 @@ export class WriterLeader {
       this.#scheduler.charge(request, TURN_MS);
       this.#scheduler.putBack(request);
     } else if (outcome.kind === "provisional") request.done(outcome.result, UNCOMMITTED);
-    else if (outcome.kind === "interrupted") this.#interrupted(request, stop?.error ?? null);
-    else if (outcome.kind === "aborted") this.#endTransaction(request, outcome.failure);
-    else {
+    else if (outcome.kind === "interrupted") this.#interrupted(request, stopped, outcome.history);
+    else if (outcome.kind === "aborted") {
+      this.#endTransaction(request, outcome.failure);
+      request.fail(outcome.failure);
+    } else {
       proposals.respond(request, outcome, this.#lastProposed);
       if (outcome.kind === "broken") return this.#broken(request, outcome);
       if (outcome.kind === "failure" && request.call.action.kind === "begin")
@@ -626,7 +606,7 @@ export class WriterLeader {
     this.#large = null;
     if (end === "interrupted") return request.fail(aborted(WRITER_EXITED));
     this.#parts.proposals.await(request, end, outcome.result);
-    this.#headSinceMs = this.#clock.nowMs();
+    this.#execution.headSinceMs = this.#clock.nowMs();
     this.#proposed(request, outcome, end);
     while (this.#large === null && this.#postponed.length > 0)
       this.executed(...(this.#postponed.shift() as Parameters<WriterLeader["executed"]>));
@@ -641,11 +621,29 @@ export class WriterLeader {
     this.#driver.replaceWriter("rollback", "a statement ended the open transaction");
   }
 
-  #interrupted(request: WriteRequest, error: Failure | null): void {
+  #interrupted(request: WriteRequest, why?: StopReason, history?: Uint8Array): void {
+    const error = why?.cause === "deadline" ? why.error : null;
     if (error !== null) request.fail(error);
-    if (request.transaction !== null)
-      this.#endTransaction(request, error ?? aborted(WRITER_EXITED));
-    else this.#scheduler.putBack(request);
+    request.history = history === undefined || !request.isLong ? null : Buffer.from(history);
+    const canMove = request.history !== null || request.call.action.kind === "begin";
+    if (request.transaction === null || (request.isLong && canMove && !request.isOver))
+      this.#scheduler.putBack(request);
+    else this.#endTransaction(request, error ?? aborted(WRITER_EXITED));
+  }
+
+  /** See `LongWritesParts.lost`. */
+  #lostAside(
+    whole: WriteRequest["whole"],
+    request: WriteRequest | undefined,
+    error: Failure | null,
+  ): void {
+    if (error !== null) request?.fail(error);
+    if ("openedAtMs" in whole) {
+      if (error === null) this.#scheduler.expectReplay(whole);
+      this.#scheduler.release(whole);
+      whole.fail(error ?? aborted(WRITER_EXITED));
+    } else this.#scheduler.putBack(whole);
+    this.#driver.pump();
   }
 
   /** Releases the lock of a transaction that the writer no longer has. */
@@ -662,87 +660,66 @@ export class WriterLeader {
     this.#deadlineCheck = this.#parts.environment.after(DEADLINE_CHECK_INTERVAL_MS, () => {
       this.#deadlineCheck = null;
       const nowMs = this.#parts.environment.monotonicMs();
-      for (const holder of [...this.#scheduler.holders, ...this.rowLocks.transactions()])
-        this.blocking.observe(holder, false);
-      if (this.#running !== null) this.blocking.observe(this.#running, true);
-      const explain = (request: WriteRequest) => this.#explainTimeout(request);
+      this.activity.observe();
+      const explain = (request: WriteRequest) => this.activity.explainTimeout(request);
       const isBlocked = this.rowLocks.sweep(nowMs, explain);
       const isWaiting = this.#scheduler.sweep(nowMs, explain) || isBlocked;
-      if (this.executing.length > 0 || isWaiting) this.#scheduleDeadlineCheck();
+      const hasLong = this.#long.check(nowMs);
+      if (this.executing.length > 0 || isWaiting || hasLong) this.#scheduleDeadlineCheck();
       if (this.#large !== null) return this.#driver.pump();
       for (const request of this.#scheduler.urgent()) this.#preemptFor(request, nowMs);
       const head = this.executing.first();
-      if (head !== undefined && this.#isLeading) this.#checkRunning(head, nowMs);
+      const { kind, writer } = this.#progress.state;
+      if (head !== undefined && kind === "leading") this.#checkRunning(head, writer, nowMs);
       if (isWaiting) this.#driver.pump();
     });
   }
 
-  #checkRunning(head: WriteRequest, nowMs: number): void {
-    const { writer } = this.#progress.state;
-    const busyMs = writer?.busyMs ?? 0;
-    const ranMs = nowMs - this.#headSinceMs;
-    const isSlow = busyMs >= SLOW_CPU_MS_MIN && ranMs >= SLOW_CPU_MS_MIN;
+  #checkRunning(head: WriteRequest, writer: Writer, nowMs: number): void {
+    const { busyMs } = writer;
+    const ranMs = nowMs - this.#execution.headSinceMs;
+    const isSlow = this.#execution.isSlow(writer, nowMs);
     if (isSlow) this.#scheduler.charge(head, ranMs);
-    const why = this.#stop === null ? this.#reasonToStop(head, nowMs, isSlow) : null;
-    if (why !== null) {
-      const [killAtMs, killAtBusyMs] = [nowMs + INTERRUPT_MS_MAX, busyMs + INTERRUPT_CPU_MS_MAX];
-      this.#stop = { ...why, killAtMs, killAtBusyMs };
-      head.needsCleanWriter = true;
-    }
+    if (this.#stop === null || this.#stop.killAtMs === Infinity)
+      this.#decideStop(head, writer, nowMs);
     const stop = this.#stop;
-    if (stop === null) return ranMs >= RUN_MS_MIN ? this.#expireBehind(head, nowMs) : undefined;
-    if (writer?.interrupt !== undefined && nowMs < stop.killAtMs && busyMs <= stop.killAtBusyMs)
+    if (stop === null || stop.killAtMs === Infinity)
+      if (ranMs >= RUN_MS_MIN) this.#expireBehind(head, nowMs);
+    if (stop === null) return;
+    if (writer.interrupt !== undefined && nowMs < stop.killAtMs && busyMs <= stop.killAtBusyMs)
       return writer.interrupt(head.id);
-    if (stop.error !== null) this.#interrupted(head, stop.error);
+    const { why } = stop;
+    if (why.cause === "deadline") this.#interrupted(head, why);
     // A stalled disk is not the fault of the request.
-    if (isSlow && stop.cause === "deadline") this.#scheduler.suspend(head);
-    this.#driver.replaceWriter(stop.cause, STOP_REASONS[stop.cause]);
+    if (isSlow && why.cause === "deadline") this.#scheduler.suspend(head);
+    this.#driver.replaceWriter(why.cause, STOP_REASONS[why.cause]);
   }
 
-  #reasonToStop(
-    head: WriteRequest,
-    nowMs: number,
-    isSlow: boolean,
-  ): Pick<Stop, "cause" | "error"> | null {
-    if (head.isDiscarded) return { cause: "cancel", error: null };
-    const { procedureDeadlineMs } = this.#parts;
-    const writeDeadlineMs = head.isLongRunning ? Infinity : this.#parts.writeDeadlineMs;
-    const ranMs = nowMs - this.#headSinceMs;
-    // A call gets one more interval, because its outcome may be waiting in the pipe if this process
-    // has been paused.
-    const isRunaway = this.#overdueCall === head;
-    const isOverdue = head.isCall && this.#hasProcedures && ranMs >= procedureDeadlineMs;
-    this.#overdueCall = isOverdue ? head : null;
-    const [what, limitMs] =
-      isRunaway && isOverdue ? ["procedure", procedureDeadlineMs] : ["write", writeDeadlineMs];
-    const isImporting = head.isCall && !this.#hasProcedures;
-    let isExpired = nowMs >= head.deadlineAtMs && ranMs >= RUN_MS_MIN;
-    // Replacing the writer would discard the import, so callers with short deadlines could prevent
-    // it from ever completing.
-    if (isExpired && (isImporting || head === this.#firstCall)) {
-      const message = `the call timed out because the leader had to import its procedures. ${MAY_APPLY}`;
-      if (!head.isOver) head.fail(failure("DEADLINE_EXCEEDED", message, "unknown"));
-      isExpired = false;
-    }
-    const own = this.#progress.state.writer?.timeLimit;
-    if (isSlow && own !== undefined && own.usedMs >= own.limitMs)
-      return {
-        cause: "deadline",
-        error: writeTimeout(own.limitMs, this.#parts.engine.untrusted?.has(head.database)),
-      };
-    if (ranMs >= limitMs || (isSlow && isExpired)) {
-      const subject = isImporting ? "import of the procedures" : what;
-      const message = `the ${subject} was stopped after ${Math.round(ranMs)} ms; ${describeLimit(what, limitMs)}`;
-      return { cause: "deadline", error: failure("DEADLINE_EXCEEDED", message) };
-    }
-    // Waiting for a write with a short limit costs less than running it twice.
-    if (own !== undefined && own.limitMs <= 2 * LONG_WRITE_MS) return null;
-    // Reads cannot see earlier writes until SQLite commits them, and SQLite cannot commit while
-    // `head` is running.
-    const blocksCommit = this.#lastWritten > this.#progress.committing && head.transaction === null;
-    return isSlow && ranMs >= LONG_WRITE_MS && blocksCommit
-      ? { cause: "long_write", error: null }
-      : null;
+  #decideStop(head: WriteRequest, writer: Writer, nowMs: number): void {
+    const why = this.#execution.check(writer, nowMs, {
+      isMovable: writer.lend !== undefined && this.#isMovable(head),
+      isContended: this.#scheduler.wasContended(head, this.#execution.headSinceMs),
+      blocksCommit: this.#lastWritten > this.#progress.committing && head.transaction === null,
+    });
+    if (why === null) return;
+    const moves = why.cause === "long_write" && why.moves;
+    head.isLong ||= moves;
+    head.needsCleanWriter = !moves;
+    // Killing the writer would lose the earlier steps, and would be the rule for a slow procedure.
+    const mustWait = moves && (head.isCall || head.isRowStep || isStep(head.call.action));
+    const graceMs = mustWait ? Infinity : 0;
+    const killAtMs = nowMs + INTERRUPT_MS_MAX + graceMs;
+    this.#stop = { why, killAtMs, killAtBusyMs: writer.busyMs + INTERRUPT_CPU_MS_MAX + graceMs };
+  }
+
+  /** Whether a running request could delay other databases, and a side writer could take it. */
+  #isMovable(request: WriteRequest): boolean {
+    const { database, transaction, call } = request;
+    const isOfCatalog = request.isUrgent || database === CATALOG || isStagingName(database);
+    if (!this.#scheduler.isShared || isOfCatalog || this.#long.in(database) !== null) return false;
+    if (transaction === null) return call.action.kind === "batch" || call.action.kind === "rows";
+    const isSmall = transaction.bytes <= MOVABLE_BYTES_MAX;
+    return isSmall && request.rowOwner === null && this.#scheduler.isAlone(request);
   }
 
   /**
@@ -754,32 +731,11 @@ export class WriterLeader {
     for (const request of this.executing.toArray()) {
       const { transaction, isOver, deadlineAtMs } = request;
       if (isOver || deadlineAtMs > nowMs || (transaction ?? request) === holder) continue;
-      const error = this.#explainTimeout(request);
+      const error = this.activity.explainTimeout(request);
       if (transaction !== null) transaction.abort(error);
       else
         request.fail({ ...error, message: `${error.message}. ${MAY_APPLY}`, outcome: "unknown" });
     }
-  }
-
-  /**
-   * Builds the error for a write that timed out in the queue, naming the request that blocked it.
-   */
-  #explainTimeout(request: WriteRequest): Failure {
-    const error = queueTimeout();
-    const blocker = this.blockerOf(request.whole);
-    const holder = this.holders().find((each) => each.request === blocker);
-    if (holder === undefined) return error;
-    const id = this.#parts.idOf(holder.request);
-    const held = describeHolder(id, holder);
-    // Log the user and client once, because `balsa activity` shows them only while the request is
-    // running.
-    if (holder.heldMs >= LOG_HOLDER_AFTER_MS && id !== this.#loggedHolderId) {
-      this.#loggedHolderId = id;
-      const { user, clientAddress: client } = holder.request.describe().sender;
-      this.#parts.logger.warn({ activity: id, user, client }, `writes are timing out: ${held}`);
-    }
-    const message = `${error.message}: ${held}; see balsa activity`;
-    return { ...error, message, facts: { blockedBy: id } };
   }
 
   /**
@@ -793,7 +749,7 @@ export class WriterLeader {
     if (nowMs - sinceMs < SETTING_WAIT_MS) return;
     const reason = "an administrative call needed the writer";
     const holder = this.#scheduler.holderOf(request.database);
-    const head = this.executing.first();
+    const head = this.#scheduler.isHeld(request.database) ? undefined : this.executing.first();
     const isLongRunning = head?.isLongRunning || holder?.call.writeOptions?.longRunning;
     if (isLongRunning === true && !request.isRevocation) return;
     const isBusy = request.isSetting && head?.isSetting === false;
@@ -823,8 +779,7 @@ export class WriterLeader {
     const isReplay = (transaction ?? head.rowOwner?.transaction)?.call.isReplay === true;
     const isOwnUse = head.crashes > 1 || wasSmall(head.leastMemoryBytes, limitBytes);
     if (isOwnUse || isReplay || (transaction !== null && !isShared)) {
-      const subject = `the process that executed the write (${bytes} bytes of memory)`;
-      const error = toFailure(limitExceeded("memoryBytes", limitBytes, subject, "split the write"));
+      const error = tooMuchMemory(bytes, limitBytes);
       head.transaction?.fail(error);
       head.fail(error);
       this.#scheduler.suspend(head);

@@ -18,6 +18,7 @@ import { readCommitTime } from "../../../wire/log-codec.ts";
 import { SNAPSHOT_CHUNK_BYTES } from "../../../wire/snapshot-sizes.ts";
 import { findDamage } from "../content/find-damage.ts";
 import { copyBytes, requireSpace } from "../data-dir/copy-space.ts";
+import { readLentMarker } from "../data-dir/loan-marker.ts";
 import {
   chunksOf,
   finishPack,
@@ -30,7 +31,7 @@ import { openDatabaseFile, withDatabaseFile } from "../sqlite/database-file.ts";
 import { ForeignFile, isDamage } from "../sqlite/engine-fault.ts";
 import { openConnection, pageDamage } from "../sqlite/page-checksums.ts";
 import { Catalog, type CatalogRow, catalogPath, databasePath } from "../tables/catalog.ts";
-import { requireChecksums } from "../tables/meta-table.ts";
+import { requireChecksums, storedIndex } from "../tables/meta-table.ts";
 import { removeChecksums, suspendChecksums } from "./checksum-files.ts";
 import { eraseUnused } from "./erase-unused.ts";
 
@@ -38,6 +39,7 @@ import { eraseUnused } from "./erase-unused.ts";
 export const COPY_PAGES = 4_096;
 /** Maximum attempts to take the snapshots of the catalog and a database between two commits. */
 const SNAPSHOT_ATTEMPTS_MAX = 100;
+const LOAN_POLL_MS = 50;
 
 export interface CopyRequest {
   /** The path of main.db. */
@@ -58,7 +60,7 @@ export async function makeCopy(request: CopyRequest): Promise<SnapshotManifest> 
   const { path, database, to, reservedBytes = 0, isForOldNode = false } = request;
   await requireSpace(dirname(to), copyBytes(path, database) + reservedBytes);
   if (database === null) return describe(await packDatabases(path, to, isForOldNode), to);
-  const at = await copyOne(path, database, to);
+  const at = await copyOne(path, database, to, (row) => completeFile(path, row));
   if (isForOldNode && at.problem === undefined) removeChecksums(to);
   return describe(at, to);
 }
@@ -72,7 +74,7 @@ export async function beginCopy({
   isExact = false,
 }: CopyRequest & { database: string }): Promise<CopiedState> {
   await requireSpace(dirname(to), copyBytes(path, database) + reservedBytes);
-  const at = await copyOne(path, database, to);
+  const at = await copyOne(path, database, to, (row) => completeFile(path, row));
   if (at.problem === undefined && !isExact) eraseUnused(to);
   return at;
 }
@@ -115,7 +117,7 @@ export async function packDatabases(
         index,
         timeMs = 0,
         problem,
-      } = await copyListed(databasePath(path, row.id), row, target, source);
+      } = await copyListed(await completeFile(path, row), row, target, source);
       if (problem === null) eraseUnused(target);
       if (isForOldNode && problem === null) removeChecksums(target);
       through.index = Math.max(through.index, index);
@@ -161,6 +163,7 @@ async function beginWithFirst(
   let main: Database.Database | undefined;
   for (let attempt = 1; ; attempt += 1) {
     const [{ index }, { id, generation, fault }] = [readState(file), catalog.main()];
+    if (readLentMarker(databasePath(path, id)) !== null) break;
     if (fault !== null || id !== first.id || generation !== first.generation) break;
     try {
       main ??= openDatabaseFile(databasePath(path, id), { readonly: true });
@@ -176,6 +179,14 @@ async function beginWithFirst(
   }
   main?.close();
   return undefined;
+}
+
+/** Returns the path of a running node's file, once its side writer has applied the row's entries. */
+async function completeFile(mainPath: string, { id, appliedIndex }: CatalogRow): Promise<string> {
+  const path = databasePath(mainPath, id);
+  while (readLentMarker(path) !== null && storedIndex(path) < appliedIndex)
+    await sleep(LOAN_POLL_MS);
+  return path;
 }
 
 /**
@@ -262,7 +273,7 @@ export async function copyOne(
   path: string,
   name: string | number,
   to: string,
-  fileOf = ({ id }: CatalogRow) => databasePath(path, id),
+  fileOf = ({ id }: CatalogRow): string | Promise<string> => databasePath(path, id),
 ): Promise<CopiedState> {
   const file = openDatabaseFile(catalogPath(path), { readonly: true });
   try {
@@ -270,7 +281,7 @@ export async function copyOne(
     const [listedAt, catalog] = [readState(file), new Catalog(file)];
     const row = typeof name === "string" ? catalog.byName(name) : catalog.byId(name);
     if (row === undefined) throw noSuchDatabase(`${name}`);
-    const copied = await copyListed(fileOf(row), row, to);
+    const copied = await copyListed(await fileOf(row), row, to);
     const { problem, index, term = 0, timeMs = 0 } = copied;
     if (copied.isWithheld === true) throw databaseDamaged(row.name, `${problem}`);
     if (problem !== null)

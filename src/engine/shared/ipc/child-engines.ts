@@ -10,6 +10,7 @@ import type {
   EngineState,
   ExecuteJob,
   ExecuteOutcome,
+  LoanReport,
   RepairJob,
   SpaceLimit,
 } from "../../../ports/engine.ts";
@@ -70,6 +71,8 @@ export interface WriterEngine {
   readonly heldCount?: number;
   /** This is the same object until something changes. */
   readonly health?: DatabaseHealth;
+  /** This is the same object until something changes. */
+  readonly loans?: LoanReport;
   /** If set, it is called like `WriterEvents.using`. */
   trace?: ((id: number) => void) | null;
   /** Returns undefined if the node has never had a named database. */
@@ -78,6 +81,10 @@ export interface WriterEngine {
   repair?(job: RepairJob): void;
   allowChecksums?(isAllowed: boolean): void;
   execute(job: ExecuteJob, delayMs?: () => number): ExecuteOutcome;
+  lend?(job: ExecuteJob): ExecuteOutcome;
+  adopt?(job: ExecuteJob, payload: Uint8Array): ExecuteOutcome;
+  reclaim?(id: number): void;
+  takeOver?(history: Uint8Array): void;
   unlock(database: string, owner: number): void;
   apply(entries: readonly Entry[]): {
     readonly last: EntryId;
@@ -89,7 +96,7 @@ export interface WriterEngine {
    */
   recover?(entries: readonly Entry[]): LogIndex | null;
   /** Commits the open transaction. `committed` is called while no transaction is open. */
-  commit(last: EntryId, committed?: () => void): void;
+  commit(last: EntryId, committed?: () => void, timeMs?: number): void;
   /**
    * Returns the tables that may have changed since the last call, or null if any table may have.
    */

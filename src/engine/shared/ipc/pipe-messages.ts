@@ -9,7 +9,12 @@ import type { KnownExtension } from "../../../model/extension.ts";
 import type { Limits } from "../../../model/limits.ts";
 import type { AutoVacuum, Setting } from "../../../model/settings.ts";
 import type { RowsAction, WriteAction } from "../../../model/write-action.ts";
-import type { DigestMismatch, ExecuteJob, ExecuteOutcome } from "../../../ports/engine.ts";
+import type {
+  DigestMismatch,
+  ExecuteJob,
+  ExecuteOutcome,
+  LoanTerms,
+} from "../../../ports/engine.ts";
 import type { Entry, EntryId } from "../../../raft/entry.ts";
 import { asBuffer } from "../../../std/bytes.ts";
 import { KIND_CODES, KINDS_BY_CODE } from "../../../std/entry-kind-codes.ts";
@@ -33,8 +38,10 @@ import type { ProcedureCode } from "./procedure-code.ts";
  *   follow `ready` and `checkFile`.
  * - `reportTables` has no response. While it is on, `tablesWritten` precedes `applied` and
  *   `committed` if the tables are known.
+ * - `lend` and `adopt` are answered by `executed`, and `reclaim` by `reclaimed`. `takeOver` has no
+ *   response.
  * - `quarantine` and `repair` are answered by `done`. `trace` has no response.
- * - `health`, `trust` and `using` can precede any other frame.
+ * - `health`, `trust`, `loans` and `using` can precede any other frame.
  * - A `part` for each of a proposal's `parts` precedes its `executed`, and so does `measured`
  *   (sample-frames.ts) if the job has run a statement.
  * - After `changed`, the writer responds only to `close`.
@@ -58,6 +65,10 @@ export const TO_WRITER = {
   trace: 14,
   unlock: 15,
   allowChecksums: 16,
+  lend: 17,
+  adopt: 18,
+  reclaim: 19,
+  takeOver: 20,
 } as const;
 export const FROM_WRITER = {
   ready: 1,
@@ -83,6 +94,9 @@ export const FROM_WRITER = {
   trust: 21,
   part: 24,
   measured: 25,
+  loans: 26,
+  reclaimed: 27,
+  databaseFailed: 28,
 } as const;
 
 /**
@@ -138,7 +152,7 @@ export const FROM_READER = {
 export const TO_FILE_WORKER = { job: 1 } as const;
 export const FROM_FILE_WORKER = { ready: 1, done: 2, failed: 3, progress: 4, damage: 5 } as const;
 
-export type ChildRole = "writer" | "reader" | "file-worker";
+export type ChildRole = "writer" | "side-writer" | "reader" | "file-worker";
 
 /** The first message to a child, encoded as JSON. */
 export interface ChildArguments {
@@ -170,7 +184,9 @@ export interface ChildArguments {
   /** The WAL size that forces a checkpoint. */
   readonly walBytesMax: number;
   readonly extensions: readonly KnownExtension[];
-  /** The procedure code, which only a writer receives. */
+  /** Only a side writer receives this. */
+  readonly loan?: LoanTerms;
+  /** The procedure code, which only writers and side writers receive. */
   readonly procedures?: ProcedureCode | undefined;
 }
 
@@ -333,8 +349,10 @@ export function encodeOutcome(outcome: ExecuteOutcome): readonly Uint8Array[] {
     case "blocked":
     case "stepFailed":
     case "needsDatabase":
+    case "lent":
       return [Uint8Array.of(OUTCOME.failure), encodeJson(outcome)];
     case "interrupted":
+      return [Uint8Array.of(OUTCOME.interrupted), outcome.history ?? EMPTY];
     case "turnOver":
     case "needsOwnTransaction":
     case "needsCommit":
@@ -363,7 +381,8 @@ export function decodeOutcome(bytes: Uint8Array): ExecuteOutcome {
   if (kind === OUTCOME.needsOwnTransaction) return { kind: "needsOwnTransaction" };
   if (kind === OUTCOME.needsCommit) return { kind: "needsCommit" };
   if (kind === OUTCOME.turnOver) return { kind: "turnOver" };
-  if (kind === OUTCOME.interrupted) return { kind: "interrupted" };
+  if (kind === OUTCOME.interrupted)
+    return { kind: "interrupted", ...(bytes.length > 1 && { history: bytes.subarray(1) }) };
   return decodeJson(bytes.subarray(1));
 }
 

@@ -8,8 +8,9 @@
 
 import type { Database, Statement } from "better-sqlite3";
 import type { Verdict } from "../../../ports/engine.ts";
-import type { EntryId } from "../../../raft/entry.ts";
+import type { EntryId, LogIndex } from "../../../raft/entry.ts";
 import { versionAdvice } from "../../../std/upgrade-advice.ts";
+import { withDatabaseFile } from "../sqlite/database-file.ts";
 import { EngineFault, FileChanged, ForeignFile, isSqliteError } from "../sqlite/engine-fault.ts";
 import { hasChecksums, pageDamage } from "../sqlite/page-checksums.ts";
 
@@ -285,4 +286,20 @@ export function prepareFile(database: Database): void {
   }
   if (own > 0n) for (const check of [checkFormat, requireChecksums]) check(database);
   addOwnTables(database, { index: 0, term: 0 });
+}
+
+export function indexOf(database: Database): LogIndex {
+  return Number(database.prepare("SELECT applied_index FROM main.balsa_meta").pluck().get() ?? -1);
+}
+
+/**
+ * Reads a file's index at a fraction of the cost of opening it for writing. Returns -1 if it cannot
+ * be read.
+ */
+export function storedIndex(path: string): LogIndex {
+  try {
+    return withDatabaseFile(path, { readonly: true }, indexOf);
+  } catch {
+    return -1;
+  }
 }

@@ -49,11 +49,15 @@ export class ChildSupply {
   }
 
   /** Returns a process with the given role. If the process fails to start, `exited` is emitted. */
-  take(role: ChildRole, events: ChildEvents, isAfterCrash = false): EngineProcess {
+  take(
+    role: ChildRole,
+    events: ChildEvents,
+    own: Pick<ChildArguments, "isAfterCrash" | "loan"> = {},
+  ): EngineProcess {
     const child = this.#reserve ?? this.#spawn();
     this.#reserve = null;
-    const procedures = role === "writer" ? this.#options.procedures?.() : undefined;
-    child.become({ ...this.#options.given, role, procedures, isAfterCrash }, events);
+    const procedures = role.endsWith("writer") ? this.#options.procedures?.() : undefined;
+    child.become({ ...this.#options.given, role, procedures, ...own }, events);
     this.#refill(this.#delayMs);
     this.#delayMs = REFILL_MS;
     return child;

@@ -68,7 +68,11 @@ import { findProcedure, type LoadedProcedures } from "../procedure/procedure-mod
 import { loggedBatch } from "../request/logged-batch.ts";
 import { type Done, describe, type RequestOutcome } from "../request/request-outcome.ts";
 import { AUTOMATIC_OPTIMIZE, OPTIMIZE, optimizeKindOf } from "../request/statistics-demand.ts";
-import type { InterruptedTransaction, UncommittedWrites } from "../transaction/held-transaction.ts";
+import {
+  decodeHistory,
+  type InterruptedTransaction,
+  type UncommittedWrites,
+} from "../transaction/held-transaction.ts";
 import type { StepOutcome } from "../transaction/step-recorder.ts";
 import { ChainJoiner, indexBefore, stepsOf, type WholeEntry } from "./chain-joiner.ts";
 import {
@@ -89,6 +93,8 @@ export interface LeaderParts {
   procedures(): LoadedProcedures;
   /** Returns the current log time, which advances while the job runs. */
   nowMs(): number;
+  /** Returns for how long the job has run. */
+  elapsedMs(): number;
   /** Returns the description of the engine if the next SQL entry must record it. */
   takeEngine(): string | undefined;
 }
@@ -123,6 +129,8 @@ type Effect = Pick<Done, "digest" | "wrote"> & { readonly result: Uint8Array };
 const DETAIL_MAX = 500;
 /** A refresh of the statistics logs the result of its request, which must therefore be small. */
 const OPTIMIZE_RESULT_BYTES_MAX = 1024;
+/** A shorter write does not log how long it has run, which keeps its entry small. */
+const LOGGED_RUN_MS_MIN = 100;
 const NONE_FAILED: readonly FailedStatement[] = [];
 /**
  * The response to a request that begins a transaction with a sequence number that has already been
@@ -285,6 +293,18 @@ export class ReplicatedDatabase {
   }
 
   /**
+   * Repeats the steps of an interactive transaction that another connection has begun.
+   * @returns false if they have other effects now
+   */
+  takeOver(history: Uint8Array): boolean {
+    const mark = decodeHistory(history);
+    this.connection.space.mode = "enforce";
+    this.connection.requests.quota.startWrite();
+    this.#beginFor(mark.context, true);
+    return this.connection.held.takeOver(mark);
+  }
+
+  /**
    * Executes the proposals of an earlier connection again.
    * @throws EngineFault if one has other effects now
    */
@@ -351,14 +371,11 @@ export class ReplicatedDatabase {
       return { kind: "failure", failure: failure("REFUSED", message) };
     }
     if (this.#parts.id === undefined && runsSql(action)) return NO_SQL;
-    const { settings, requests, held } = this.connection;
+    const { held } = this.connection;
     const blocked = action.kind === "begin" && locks?.admitHolder(context.lockOwner ?? context.id);
     if (blocked) return blocked;
     const isFirst = action.kind === "batch" || action.kind === "begin" || action.kind === "rows";
-    if (isFirst && context.writeOptions?.foreignKeys === false) settings.suspendKeys();
-    if (isFirst) requests.validateFor(context.user, this.hasProposals);
-    localTime.refuse(context.writeOptions?.outsideUtc === true);
-    this.begin();
+    this.#beginFor(context, isFirst);
     const uncommitted = this.hasProposals ? "here" : isEarly ? "elsewhere" : "none";
     switch (action.kind) {
       case "batch":
@@ -384,6 +401,15 @@ export class ReplicatedDatabase {
         return held.isOpen ? outcome : this.#endTurn(context, outcome);
       }
     }
+  }
+
+  /** @param isFirst false for the later steps of an interactive transaction */
+  #beginFor({ writeOptions, user }: WriteContext, isFirst: boolean): void {
+    const { settings, requests } = this.connection;
+    if (isFirst && writeOptions?.foreignKeys === false) settings.suspendKeys();
+    if (isFirst) requests.validateFor(user, this.hasProposals);
+    localTime.refuse(writeOptions?.outsideUtc === true);
+    this.begin();
   }
 
   /**
@@ -487,6 +513,10 @@ export class ReplicatedDatabase {
     const command = commandOf(logged, digest, action, seed, commitMs);
     if (this.connection.requests.quota.hasTokenChangedSchema)
       Object.assign(command, { untrusted: true });
+    // The commit time also includes the time for which the job has waited.
+    const runMs = (this.runMs ?? 0) + (commitMs === undefined ? 0 : this.#parts.leader.elapsedMs());
+    if (this.runMs !== undefined || runMs >= LOGGED_RUN_MS_MIN)
+      Object.assign(command, { runMs: Math.ceil(runMs) });
     const engine = this.#parts.leader.takeEngine();
     return engine === undefined ? command : { ...command, engine };
   }
@@ -642,7 +672,6 @@ export class ReplicatedDatabase {
     const result = context.session === 0 ? NO_BYTES : transaction.result;
     const action: LoggedAction = { kind: "transaction", ...transaction, result };
     const command = this.#executedCommand(context, digest, action);
-    if (this.runMs !== undefined) Object.assign(command, { runMs: Math.ceil(this.runMs) });
     if (parts.length === 0) return this.#propose(command, transaction.result);
     this.proposals.push(...parts);
     const proposal = this.#propose(command, transaction.result);

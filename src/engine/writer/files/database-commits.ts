@@ -54,7 +54,12 @@ export class DatabaseCommits {
 
   /** Whether `sync` has files left to write. */
   get hasUnsynced(): boolean {
-    return [...this.#floors.keys()].some((id) => !this.#synced.has(id));
+    return [...this.#floors.keys()].some((id) => this.#needsSync(id));
+  }
+
+  /** A lent file keeps its floor, because it may lack the entries after that. */
+  #needsSync(id: number): boolean {
+    return !this.#synced.has(id) && !this.#databases.lent.has(id);
   }
 
   /** Whether a file has an open transaction, other than an interactive one. */
@@ -70,7 +75,6 @@ export class DatabaseCommits {
    */
   commit(last: EntryId, before: LogIndex): void {
     const databases = this.#databases;
-    const { catalog } = this.#parts;
     this.recordSynced();
     for (const open of databases.touched) {
       const { name, id, database } = open;
@@ -95,12 +99,21 @@ export class DatabaseCommits {
       open.entries = [];
       this.grown.set(id, name);
       if (databases.mustClose(database) && !databases.held.has(name)) databases.checkAndClose(open);
-      if (last.index === before) continue;
-      catalog.committed(id, last.index, before);
-      if (!this.#floors.has(id)) this.#floors.set(id, before);
+      if (last.index > before) this.#record(id, last.index, before);
     }
+    if (databases.lent.size > 0)
+      for (const { id, name } of databases.lent.commit(last, before)) {
+        databases.written.add(name);
+        this.#record(id, last.index, before);
+      }
     databases.touched.clear();
     databases.quarantines.save();
+  }
+
+  /** Records that a file must have the entries up to `index`, which the log then keeps for it. */
+  #record(id: number, index: LogIndex, before: LogIndex): void {
+    this.#parts.catalog.committed(id, index, before);
+    if (!this.#floors.has(id)) this.#floors.set(id, before);
   }
 
   /** Raises the floors of the synced files, in the open transaction of the catalog. */
@@ -122,7 +135,7 @@ export class DatabaseCommits {
     const before = this.#synced.size;
     for (const id of this.#floors.keys()) {
       if (count === countMax) break;
-      if (this.#synced.has(id)) continue;
+      if (!this.#needsSync(id)) continue;
       // Such a file keeps its floor until it has been recovered.
       if (recovery.isPending(id)) break;
       const hasWal = this.#syncWal(id);

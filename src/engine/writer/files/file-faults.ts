@@ -1,11 +1,9 @@
 /** The faults that the writer finds in the file of a database, and the checks that find them. */
 
 import { closeSync, openSync, statfsSync, statSync } from "node:fs";
-import type { Database } from "better-sqlite3";
 import type { Fault } from "../../../model/quarantine.ts";
 import type { DigestMismatch } from "../../../ports/engine.ts";
 import type { LogIndex } from "../../../raft/entry.ts";
-import { withDatabaseFile } from "../../shared/sqlite/database-file.ts";
 import { DatabaseFault } from "../../shared/sqlite/engine-fault.ts";
 import { fileLimits } from "../../shared/sqlite/file-limits.ts";
 
@@ -60,22 +58,6 @@ function isOutOfDescriptors(): boolean {
   }
 }
 
-export function indexOf(database: Database): LogIndex {
-  return Number(database.prepare("SELECT applied_index FROM main.balsa_meta").pluck().get() ?? -1);
-}
-
 export function inodeOf(path: string): number | undefined {
   return statSync(path, { throwIfNoEntry: false })?.ino;
-}
-
-/**
- * Reads a file's index at a fraction of the cost of opening it for writing. Returns -1 if it cannot
- * be read.
- */
-export function storedIndex(path: string): LogIndex {
-  try {
-    return withDatabaseFile(path, { readonly: true }, indexOf);
-  } catch {
-    return -1;
-  }
 }

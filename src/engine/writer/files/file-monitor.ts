@@ -13,7 +13,8 @@ import { DatabaseFault, isDamage, WalDamaged } from "../../shared/sqlite/engine-
 import { IDLE_OPEN_MAX } from "../../shared/sqlite/open-files.ts";
 import { checkWal } from "../../shared/sqlite/page-checksums.ts";
 import { type Catalog, type CatalogRow, databaseFileName } from "../../shared/tables/catalog.ts";
-import { CHANGED, indexOf, MISSING, requireIndex } from "./file-faults.ts";
+import { indexOf } from "../../shared/tables/meta-table.ts";
+import { CHANGED, MISSING, requireIndex } from "./file-faults.ts";
 import type { OpenDatabase, OpenDatabases } from "./open-databases.ts";
 import { IdleUploads } from "./uploads.ts";
 

@@ -12,6 +12,7 @@ import { isMainId, MAIN } from "../../../model/databases.ts";
 import { databaseRepairing, type Fault } from "../../../model/quarantine.ts";
 import type { LogIndex } from "../../../raft/entry.ts";
 import { fileSize } from "../../../std/files.ts";
+import { invariant } from "../../../std/invariant.ts";
 import type { Command } from "../../../wire/generated/messages.ts";
 import { ClosedFiles, stampOf } from "../../shared/data-dir/file-stamps.ts";
 import { KeptWals } from "../../shared/data-dir/kept-wals.ts";
@@ -41,12 +42,14 @@ import {
   MISSING,
   requireIndex,
 } from "./file-faults.ts";
+import type { LentFiles } from "./lent-files.ts";
 import { Quarantines } from "./quarantines.ts";
 import { WrittenDatabases } from "./written-databases.ts";
 
 export interface OpenDatabasesParts {
   readonly mainPath: string;
   readonly catalog: Catalog;
+  readonly lent: LentFiles;
   readonly moves: Pick<MoveTable, "missing">;
   readonly space: Pick<SpaceGuard, "isAmple">;
   /**
@@ -81,6 +84,7 @@ export interface OpenDatabase {
 
 export class OpenDatabases {
   readonly quarantines: Quarantines;
+  readonly lent: LentFiles;
   /** The id of main in the catalog's open transaction. */
   mainId: number;
   /**
@@ -107,6 +111,7 @@ export class OpenDatabases {
   constructor(parts: OpenDatabasesParts, sealed: string | null) {
     const { catalog, mainPath, openLimit } = parts;
     this.#parts = parts;
+    this.lent = parts.lent;
     this.budget = new OpenFiles("writer", openLimit);
     this.quarantines = new Quarantines(catalog, mainPath);
     this.checksums = new ChecksumSurvey(
@@ -125,7 +130,8 @@ export class OpenDatabases {
   }
 
   /**
-   * The connection to main, which is open unless main is quarantined or the node is shutting down.
+   * The connection to main, which is open unless main is quarantined or lent, or the node is
+   * shutting down.
    */
   get main(): ReplicatedDatabase | undefined {
     return this.#open.get(this.mainId)?.database;
@@ -147,10 +153,12 @@ export class OpenDatabases {
   }
 
   /**
-   * Opens main unless it is quarantined. The file may still lack commits that a recovery restores.
+   * Opens main unless it is quarantined or lent. The file may still lack commits that a recovery
+   * restores.
    */
   openMain(): void {
-    if (this.main !== undefined || this.quarantines.has(this.mainId)) return;
+    const { main, mainId, quarantines, lent } = this;
+    if (main !== undefined || quarantines.has(mainId) || lent.has(mainId)) return;
     const row = this.#parts.catalog.main();
     this.use(row.id, () => this.open(row, row.syncedIndex));
   }
@@ -220,6 +228,7 @@ export class OpenDatabases {
   open({ name, id }: Pick<CatalogRow, "name" | "id">, atLeast: LogIndex): ReplicatedDatabase {
     let open = this.#open.get(id);
     if (open === undefined) {
+      invariant(!this.lent.has(id), "the writer never opens a lent file");
       if (!isMainId(id)) this.evict(() => this.budget.isFull, this.#parts.space.isAmple());
       const path = this.pathOf(id);
       const inode = inodeOf(path);
@@ -316,6 +325,30 @@ export class OpenDatabases {
       // The tables of an open transaction must still be reported when it commits.
       return database?.isHeld === false ? database.connection.requests.written.take() : null;
     });
+  }
+
+  // --- lending -----------------------------------------------------------------------------------
+
+  /**
+   * Rolls back and closes a database for a side writer, and stops watching its file. It must have
+   * no uncommitted entries.
+   * @returns false if it is quarantined
+   */
+  lend(id: number): boolean {
+    const open = this.#open.get(id);
+    if (open !== undefined) this.use(id, () => this.check(open));
+    if (this.quarantines.has(id)) return false;
+    this.discard(id);
+    this.lent.add(id, this.#parts.catalog.byId(id)?.name ?? "");
+    return true;
+  }
+
+  /** See `Writer.reclaim`. */
+  reclaim(id: number): void {
+    if (!this.lent.isComplete(id)) return;
+    this.lent.remove(id);
+    this.stamp(id);
+    this.openMain();
   }
 
   // --- closing -----------------------------------------------------------------------------------

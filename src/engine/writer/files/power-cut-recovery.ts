@@ -7,8 +7,9 @@ import type { Entry, EntryId, LogIndex } from "../../../raft/entry.ts";
 import type { Command } from "../../../wire/generated/messages.ts";
 import { decodeCommand } from "../../../wire/log-codec.ts";
 import type { Catalog, CatalogRow } from "../../shared/tables/catalog.ts";
+import { storedIndex } from "../../shared/tables/meta-table.ts";
 import { ChainJoiner, type WholeEntry } from "../database/chain-joiner.ts";
-import { diverged, storedIndex } from "./file-faults.ts";
+import { diverged } from "./file-faults.ts";
 import type { OpenDatabases } from "./open-databases.ts";
 
 export interface PowerCutRecoveryParts {
@@ -117,6 +118,7 @@ export class PowerCutRecovery {
     const databases = this.#databases;
     const { id, syncedIndex, appliedIndex } = row;
     if (databases.quarantines.has(id)) return true;
+    if (databases.lent.has(id)) return false;
     let index = 0;
     databases.use(id, () => {
       index = databases.all.has(id) ? 0 : storedIndex(databases.pathOf(id));

@@ -85,7 +85,8 @@ export class RowLocks {
     this.#table.timeMs = job.timeMs;
     const outcome = run();
     this.#count(job, outcome);
-    if (outcome.kind === "proposal" || outcome.kind === "answer") this.unlock(owner);
+    const { kind } = outcome;
+    if (kind === "proposal" || kind === "answer" || kind === "lent") this.unlock(owner);
     return outcome;
   }
 
@@ -176,6 +177,12 @@ export class RowLocks {
     const context = { ...job, seed: transaction.seed };
     const end = () => (step === "commit" ? repeated.commitRepeated(context) : repeated.discard());
     return repeated.repeat(context, () => validate(connection, transaction) ?? end());
+  }
+
+  /** Answers a step that was interrupted because it is long. */
+  withdraw({ id, lockOwner = 0 }: ExecuteJob): StepOutcome {
+    this.#transactions.get(lockOwner)?.forget(id);
+    return needsDatabase("time");
   }
 
   /**

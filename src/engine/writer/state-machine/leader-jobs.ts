@@ -10,7 +10,7 @@ import { databaseRepairing } from "../../../model/quarantine.ts";
 import { ENGINE_VERSION, isOfDatabase } from "../../../model/settings.ts";
 import { aborted } from "../../../model/transaction-ends.ts";
 import { isStep } from "../../../model/write-action.ts";
-import type { ExecuteJob, ExecuteOutcome } from "../../../ports/engine.ts";
+import type { ExecuteJob, ExecuteOutcome, SpaceLimit } from "../../../ports/engine.ts";
 import { catalogChangeOf, isCatalogChange } from "../../../wire/catalog-codec.ts";
 import type { CatalogChange } from "../../../wire/generated/messages.ts";
 import { EngineFault, isSqliteError } from "../../shared/sqlite/engine-fault.ts";
@@ -21,10 +21,11 @@ import { AHEAD } from "../files/file-faults.ts";
 import { LockHistory } from "../locks/lock-history.ts";
 import { RowLocks } from "../locks/row-locks.ts";
 import { AUTOMATIC_OPTIMIZE, CHECKED_BYTES_MIN } from "../request/statistics-demand.ts";
+import { encodeHistory, type TransactionMark } from "../transaction/held-transaction.ts";
 import type { StateMachineOptions } from "./state-machine-options.ts";
 import type { WriterFiles } from "./writer-files.ts";
 
-const INTERRUPTED: ExecuteOutcome = { kind: "interrupted" };
+const NEEDS_COMMIT: ExecuteOutcome = { kind: "needsCommit" };
 const ROLLED_BACK: ExecuteOutcome = { kind: "answer", result: Buffer.alloc(0), index: 0 };
 const NO_TRANSACTION = {
   kind: "aborted",
@@ -40,6 +41,7 @@ const SHORTAGE = /^NO_SPACE$|NOMEM$/;
 
 export interface LeaderJobsParts extends Pick<StateMachineOptions, "engineVersion" | "watch"> {
   readonly limits: Limits;
+  spaceLimit(): SpaceLimit;
   /** Whether any request has been proposed since the last commit. */
   hasProposals(): boolean;
   /** Called with the outcome of each job that has reached its database. */
@@ -62,13 +64,14 @@ export class LeaderJobs {
     this.#parts = parts;
   }
 
-  execute(job: ExecuteJob): ExecuteOutcome {
+  /** @param isLong see `Writer.lend` */
+  execute(job: ExecuteJob, isLong = false): ExecuteOutcome {
     const isPlain = job.lockOwner === undefined;
-    if (isPlain && this.#locks.size === 0) return this.#execute(job);
+    if (isPlain && this.#locks.size === 0) return this.#execute(job, isLong);
     const name = databaseNameOf(job);
     const locks = this.#locks.get(name) ?? (isPlain ? null : this.#createLocks(name));
-    if (locks === null) return this.#execute(job);
-    const outcome = locks.execute(job, () => this.#execute(job));
+    if (locks === null) return this.#execute(job, isLong);
+    const outcome = locks.execute(job, () => this.#execute(job, isLong));
     if (locks.isEmpty) this.#locks.delete(name);
     return outcome;
   }
@@ -88,11 +91,15 @@ export class LeaderJobs {
     return locks;
   }
 
-  #execute(job: ExecuteJob): ExecuteOutcome {
-    if (isStep(job.action)) return this.#step(job);
+  #execute(job: ExecuteJob, isLong: boolean): ExecuteOutcome {
+    if (isStep(job.action)) return isLong ? this.#lendForStep(job) : this.#step(job);
     const refusal = this.#refusal(job);
     if (refusal !== null) return { kind: "failure", failure: refusal };
-    if (this.#files.changes.isPublishing) return { kind: "needsCommit" };
+    const { lent } = this.#files.databases;
+    // The node sent this job before it knew of the loan, and will hold it back.
+    if (lent.size > 0 && lent.idOf(databaseNameOf(job)) !== undefined && !isForCatalog(job))
+      return NEEDS_COMMIT;
+    if (this.#files.changes.isPublishing) return NEEDS_COMMIT;
     let database: ReplicatedDatabase;
     try {
       database = this.#databaseOf(job);
@@ -108,12 +115,54 @@ export class LeaderJobs {
         job.lockOwner !== undefined && !(job.action.kind === "rows" && job.action.step === "begin");
       return { kind: "failure", failure: isOpen ? NO_TRANSACTION.failure : toFailure(error) };
     }
-    if (job.isEarly === true && this.#files.databases.mustClose(database))
-      return { kind: "needsCommit" };
+    if (isLong && database !== this.#files.catalog) return this.#lend(database, job);
+    if (job.isEarly === true && this.#files.databases.mustClose(database)) return NEEDS_COMMIT;
     const outcome = this.#run(database, job);
     if (outcome.kind !== "proposal" || database !== this.#files.catalog) return outcome;
     const isLarge = this.#importedBytes(job) >= CHECKED_BYTES_MIN;
     return isLarge ? { ...outcome, statisticsCheck: AUTOMATIC_OPTIMIZE } : outcome;
+  }
+
+  /** Gives up a file, once it has all earlier writes and no transaction has locked its rows. */
+  #lend(database: ReplicatedDatabase, job: ExecuteJob): ExecuteOutcome {
+    const name = databaseNameOf(job);
+    const locks = isStep(job.action) ? undefined : this.#locks.get(name);
+    if (locks !== undefined && job.action.kind === "rows")
+      return locks.withdraw(job) as ExecuteOutcome;
+    const blocked = locks?.admitHolder(job.id);
+    if (blocked) return blocked;
+    if (database.hasProposals) return NEEDS_COMMIT;
+    const { id = 0, applied } = database;
+    if (this.#files.databases.lend(id)) return this.#lent(id, applied.index, job);
+    const failure = toFailure(databaseRepairing(name, this.#files.databases.quarantines.get(id)));
+    return isStep(job.action) ? NO_TRANSACTION : { kind: "failure", failure };
+  }
+
+  /** Admits a step of a transaction that is moving to a side writer, or has moved. */
+  #lendForStep(job: ExecuteJob): ExecuteOutcome {
+    const failure = job.action.kind === "rollback" ? null : this.lentRefusal(job);
+    if (failure !== null) return { kind: "aborted", failure };
+    const { databases } = this.#files;
+    const id = databases.lent.idOf(databaseNameOf(job));
+    if (id !== undefined) return this.#lent(id, 0, job);
+    try {
+      return this.#lend(databases.byName(databaseNameOf(job)), job);
+    } catch (error) {
+      if (!(error instanceof BalsaError)) throw error;
+      return NO_TRANSACTION;
+    }
+  }
+
+  #lent(id: number, atLeast: number, job: ExecuteJob): ExecuteOutcome {
+    const [limits, spaceLimit] = [this.#files.ownership.limitsOf(job), this.#parts.spaceLimit()];
+    const terms = { id, name: databaseNameOf(job), atLeast, limits, spaceLimit };
+    return { kind: "lent", terms, timeMs: job.timeMs };
+  }
+
+  /** Returns why a side writer's work must end, as after a revocation, or null if it may go on. */
+  lentRefusal(job: ExecuteJob): Failure | null {
+    const isFrozen = this.#files.ownership.isFrozen(databaseNameOf(job), job.timeMs);
+    return this.#refusal(job) ?? (isFrozen ? NO_TRANSACTION.failure : null);
   }
 
   /**
@@ -173,10 +222,7 @@ export class LeaderJobs {
       return NO_TRANSACTION.failure;
     if (job.action.kind !== "run") return null;
     if (this.#mustMakeRoom(database)) return NO_ROOM;
-    const limitMs = this.#writeMsOf(job);
-    return (database.runMs ?? 0) >= limitMs
-      ? { ...writeTimeout(limitMs), code: "TRANSACTION_TIMEOUT" }
-      : null;
+    return transactionTimeout(job, database.runMs ?? 0, this.#writeMsOf(job));
   }
 
   /**
@@ -217,6 +263,7 @@ export class LeaderJobs {
     const { watch } = this.#parts;
     const { length: proposed } = database.proposals;
     const { runMs = 0, isHeld: wasHeld } = database;
+    const mark = wasHeld ? database.connection.held.mark() : null;
     const { handle } = database.connection.functions.hooks;
     const limitMs = this.#writeMsOf(job);
     // A step on top of uncommitted writes runs again after their commit, so half of the time is
@@ -235,10 +282,11 @@ export class LeaderJobs {
       outcome = database.execute(job, job.isEarly === true && this.#parts.hasProposals(), locks);
     } catch (error) {
       if (watch?.finish() !== true) return this.#failed(database, job, error);
-      return this.#restore(database, job, proposed, INTERRUPTED);
+      return this.#restore(database, job, proposed, interruptedAt(mark));
     }
     // The interrupt may have hit any statement, including one whose error is ignored.
-    if (watch?.finish() === true) return this.#restore(database, job, proposed, INTERRUPTED);
+    if (watch?.finish() === true)
+      return this.#restore(database, job, proposed, interruptedAt(mark));
     if (outcome.kind === "broken") {
       if (outcome.scope === "writer" || SHORTAGE.test(outcome.failure.code)) return outcome;
       return this.#restore(database, job, proposed, { ...outcome, scope: "database" });
@@ -289,6 +337,20 @@ export class LeaderJobs {
     if (isStep(action)) return { kind: "broken", failure: why, scope: "database" };
     return { kind: "failure", failure: why };
   }
+}
+
+function interruptedAt(mark: TransactionMark | null): ExecuteOutcome {
+  return { kind: "interrupted", ...(mark !== null && { history: encodeHistory(mark) }) };
+}
+
+/** Returns the error for a further statement of a transaction that has used up its time, or null. */
+export function transactionTimeout(
+  job: ExecuteJob,
+  runMs: number,
+  limitMs: number,
+): Failure | null {
+  if (job.action.kind !== "run" || runMs < limitMs) return null;
+  return { ...writeTimeout(limitMs), code: "TRANSACTION_TIMEOUT" };
 }
 
 function isForCatalog(job: ExecuteJob): boolean {

@@ -47,6 +47,8 @@ export interface StateMachineOptions {
    * call to `quarantine`.
    */
   readonly isAfterCrash?: boolean;
+  /** Whether side writers apply long entries. Otherwise the state machine applies them itself. */
+  readonly lends?: boolean;
   /** Whether a roll-forward leaves out a database, which is then listed but gets no file. */
   readonly isSkipped?: ((id: number) => boolean) | undefined;
   /** The database whose writes a roll-forward records for an undo. */

@@ -8,7 +8,12 @@
  */
 
 import type { TrustChanges } from "../../../model/database-limits.ts";
-import { CATALOG_ID, databaseNameOf, noSuchDatabase } from "../../../model/databases.ts";
+import {
+  CATALOG_ID,
+  databaseNameOf,
+  isStagingName,
+  noSuchDatabase,
+} from "../../../model/databases.ts";
 import { DEFAULT_LIMITS, NO_SPACE_LIMIT } from "../../../model/limits.ts";
 import type { QuarantineRequest } from "../../../model/quarantine.ts";
 import {
@@ -22,6 +27,7 @@ import type {
   EngineState,
   ExecuteJob,
   ExecuteOutcome,
+  LoanReport,
   RepairJob,
   Verdict,
 } from "../../../ports/engine.ts";
@@ -29,9 +35,10 @@ import type { Configuration, Entry, EntryId, LogIndex } from "../../../raft/entr
 import { messageOf } from "../../../std/error-message.ts";
 import { fileSize } from "../../../std/files.ts";
 import { invariant } from "../../../std/invariant.ts";
+import { NO_BYTES } from "../../../wire/codec.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../../wire/configuration-codec.ts";
 import type { CatalogChange, Command } from "../../../wire/generated/messages.ts";
-import { commitTimeOf, decodeCommand } from "../../../wire/log-codec.ts";
+import { commitTimeOf, decodeCommand, encodeCommand } from "../../../wire/log-codec.ts";
 import { SETTING_DONE } from "../../../wire/result-codec.ts";
 import type { EngineSpace, NamedUsage } from "../../shared/ipc/child-engines.ts";
 import { NO_PROCEDURES } from "../../shared/ipc/procedure-code.ts";
@@ -41,6 +48,7 @@ import { ChainJoiner, indexBefore, type WholeEntry } from "../database/chain-joi
 import { type Difference, needsOwnTransaction, unknownEntry } from "../database/commands.ts";
 import type { LeaderParts, ReplicatedDatabase } from "../database/replicated-database.ts";
 import { type Checkpoint, NO_WAL, type WalSize } from "../database/wal-state.ts";
+import { LentFiles } from "../files/lent-files.ts";
 import { LeaderJobs } from "./leader-jobs.ts";
 import type { StateMachineOptions } from "./state-machine-options.ts";
 import { WriterFiles } from "./writer-files.ts";
@@ -68,6 +76,8 @@ type Phase =
 const IDLE: Phase = { kind: "idle" };
 const PROPOSED: Phase = { kind: "proposed" };
 const NO_DELAY = (): number => 0;
+/** An entry that has run for this long on its leader is left to a side writer. */
+const LONG_ENTRY_MS = 300;
 
 /**
  * Throws EngineFault if the catalog or the host fails. The instance must not be used after that.
@@ -75,6 +85,7 @@ const NO_DELAY = (): number => 0;
 export class StateMachine {
   trace: ((id: number) => void) | null = null;
   readonly #options: StateMachineOptions;
+  readonly #lent: LentFiles;
   #files: WriterFiles;
   #jobs: LeaderJobs;
   #phase = IDLE;
@@ -120,6 +131,7 @@ export class StateMachine {
   readonly #leaderParts: LeaderParts = {
     procedures: () => this.#options.procedures?.() ?? NO_PROCEDURES,
     nowMs: () => Math.max(this.#timeMs, this.#jobMs + this.#delayMs()),
+    elapsedMs: () => this.#options.watch?.elapsedMs() ?? 0,
     takeEngine: () => {
       if (this.#isEngineLogged) return undefined;
       this.#isEngineLogged = true;
@@ -130,7 +142,9 @@ export class StateMachine {
   /** Opens the files and takes them over from an earlier writer. */
   constructor(options: StateMachineOptions) {
     this.#options = options;
+    this.#lent = new LentFiles(options.path);
     [this.#files, this.#jobs] = this.#load();
+    if (options.lends === true) this.#files.inheritLoans();
     if (options.isAfterCrash !== true) this.#files.databases.openMain();
     if (this.#files.databases.quarantines.hasUnsaved) this.#commit(this.#files.catalog.applied);
   }
@@ -138,6 +152,10 @@ export class StateMachine {
   get health(): DatabaseHealth {
     const { quarantines, checksums } = this.#files.databases;
     return quarantines.health(checksums.lacking);
+  }
+
+  get loans(): LoanReport {
+    return this.#lent.report;
   }
 
   allowChecksums(isAllowed: boolean): void {
@@ -154,6 +172,7 @@ export class StateMachine {
       configuration: this.#configuration,
       settings: this.#storedSettings(),
       originIndex: this.#originIndex,
+      ...(this.#lent.size > 0 && { hasLoans: true }),
     };
   }
 
@@ -175,12 +194,46 @@ export class StateMachine {
    *   commit time
    */
   execute(job: ExecuteJob, delayMs: () => number = NO_DELAY): ExecuteOutcome {
+    return this.#jobs.execute(this.#start(job, delayMs));
+  }
+
+  /** Returns the job with a log time that precedes no earlier entry. */
+  #start(job: ExecuteJob, delayMs = NO_DELAY): ExecuteJob {
     this.#requireTransaction();
     this.#jobMs = job.timeMs;
     this.#delayMs = delayMs;
-    // Log time never goes backward.
-    const inOrder = job.timeMs >= this.#timeMs ? job : { ...job, timeMs: this.#timeMs };
-    return this.#jobs.execute(inOrder);
+    return job.timeMs >= this.#timeMs ? job : { ...job, timeMs: this.#timeMs };
+  }
+
+  /** See `Writer.lend`. */
+  lend(job: ExecuteJob): ExecuteOutcome {
+    return this.#jobs.execute(this.#start(job), true);
+  }
+
+  /** See `Writer.adopt`. */
+  adopt(given: ExecuteJob, payload: Uint8Array): ExecuteOutcome {
+    const job = this.#start({ ...given, action: { kind: "commit" } });
+    const failure = this.#jobs.lentRefusal(job);
+    if (failure !== null) return { kind: "aborted", failure };
+    const command = decodeCommand(payload);
+    const id = command.database ?? CATALOG_ID;
+    invariant(this.#lent.has(id), "an adopted entry belongs to a lent database");
+    // Other entries have been proposed while it ran.
+    this.#timeMs = Math.max(job.timeMs, commitTimeOf(command));
+    const stamps = { commitMs: this.#timeMs, engine: this.#leaderParts.takeEngine() };
+    if (command.untrusted === true) this.#files.distrust(id);
+    this.#lent.skip(id);
+    this.#phase = PROPOSED;
+    return {
+      kind: "proposal",
+      payload: encodeCommand({ ...command, ...stamps }),
+      result: NO_BYTES,
+    };
+  }
+
+  /** See `Writer.reclaim`. */
+  reclaim(id: number): void {
+    this.#files.databases.reclaim(id);
   }
 
   /** See `Writer.unlock`. */
@@ -278,6 +331,11 @@ export class StateMachine {
     if (lastIndex !== undefined) this.#lastIndexAtStart = Math.max(lastIndex, this.#originIndex);
     for (const request of requests) {
       if (request.id === CATALOG_ID) throw new CatalogDamaged(request.reason);
+      if (this.#lent.has(request.id)) {
+        // Only the recovery of a new writer can save the entries that the file lacks.
+        if (lastIndex === undefined) throw new EngineFault("a lent database must be quarantined");
+        this.#lent.remove(request.id);
+      }
       if (request.cause === "corrupt" && !databases.quarantines.has(request.id))
         monitor.checkOne(request.id);
       databases.quarantines.add(request);
@@ -326,7 +384,8 @@ export class StateMachine {
 
   /**
    * Applies entries on a follower in a single transaction. If they end inside a chain, `last`
-   * precedes that chain, and the next call must continue after the last of them.
+   * precedes that chain, and the next call must continue after the last of them. See also
+   * `LoanReport.isWaiting`.
    */
   apply(entries: readonly Entry[]): Applied {
     invariant(
@@ -348,6 +407,11 @@ export class StateMachine {
         throw new EngineFault(`entry ${entry.index} does not follow ${last.index}`);
       }
       const difference = entry.kind === "command" ? this.#applyEntry(entry, last) : null;
+      if (difference === "waiting") {
+        this.#chains = new ChainJoiner();
+        this.#lent.wait();
+        break;
+      }
       if (difference !== null) return this.#applyBefore(entries, entry, difference.mismatch);
       last = { index: entry.index, term: entry.term };
     }
@@ -357,9 +421,9 @@ export class StateMachine {
 
   /**
    * Applies the entry that follows `before`. Returns null if it had the same effects as on the
-   * leader.
+   * leader, and "waiting" if it needs a file that is lent.
    */
-  #applyEntry(entry: WholeEntry, before: EntryId): Difference | null {
+  #applyEntry(entry: WholeEntry, before: EntryId): Difference | "waiting" | null {
     const { catalog, databases, reinstatement } = this.#files;
     let command: Command;
     try {
@@ -370,6 +434,7 @@ export class StateMachine {
     const { index, term } = entry;
     const { action } = command;
     if (action.kind === "content" || action.kind === "part") return null;
+    if (this.#lent.size > 0 && this.#needsLentFile(command)) return "waiting";
     if (action.kind === "verdict") {
       if (command.database !== undefined) {
         reinstatement.applyVerdict(command.database, { ...action.verdict, at: index });
@@ -384,10 +449,12 @@ export class StateMachine {
     }
     const isApart = needsOwnTransaction(command) || databases.isCommitDue(command.database);
     if (isApart && before.index > catalog.applied.index) this.#commit(before);
-    const difference =
-      command.database === undefined
-        ? catalog.apply(entry, command, action)
-        : databases.applyEntry(command.database, entry, command, action);
+    const { database: id, runMs = 0 } = command;
+    if (id !== undefined && runMs >= LONG_ENTRY_MS) this.#lendFor(id, entry, before);
+    let difference: Difference | null = null;
+    if (id === undefined) difference = catalog.apply(entry, command, action);
+    else if (this.#lent.has(id)) this.#lent.skip(id);
+    else difference = databases.applyEntry(id, entry, command, action);
     if (difference !== null) return difference;
     if (command.untrusted === true) this.#files.distrust(command.database);
     this.#timeMs = Math.max(this.#timeMs, commitTimeOf(command));
@@ -395,6 +462,26 @@ export class StateMachine {
       command.writeOptions?.foreignKeys === false || this.#files.changes.isPublishing;
     if (endsTransaction) this.#commit({ index, term });
     return null;
+  }
+
+  /** Lends a file for a long entry, unless no other database could be delayed. */
+  #lendFor(id: number, { index }: Entry, before: EntryId): void {
+    if (this.#options.lends !== true || this.#lent.has(id)) return;
+    const { databases } = this.#files;
+    const catalog = new Catalog(this.#files.catalog.connection.database);
+    if (catalog.count() === 0 || isStagingName(catalog.byId(id)?.name ?? "")) return;
+    if (index <= (databases.byId(id)?.applied.index ?? index)) return;
+    this.#commit(before);
+    databases.lend(id);
+  }
+
+  /** Whether an entry judges, drops, replaces or moves a database whose file is lent. */
+  #needsLentFile({ action, database = CATALOG_ID }: Command): boolean {
+    if (action.kind === "verdict") return this.#lent.has(database);
+    const change = action.kind === "catalog" ? action.change : undefined;
+    return (
+      change !== undefined && change.verb !== "limit" && this.#lent.idOf(change.name) !== undefined
+    );
   }
 
   /**
@@ -518,6 +605,7 @@ export class StateMachine {
     this.close();
     [this.#files, this.#jobs] = this.#load();
     for (const request of quarantined) this.#files.databases.quarantines.add(request);
+    for (const id of this.#lent.ids) this.#files.databases.discard(id);
     this.#files.databases.openMain();
     this.#files.reinstatement.jobs.push(...jobs);
     if (configuration !== null) this.configure(configuration);
@@ -528,6 +616,7 @@ export class StateMachine {
     const { engineVersion, watch, applying, limits = DEFAULT_LIMITS } = this.#options;
     const files = new WriterFiles(this.#options, {
       leader: this.#leaderParts,
+      lent: this.#lent,
       spaceLimit: () => this.#spaceLimit,
       applying: () => (this.#phase.kind === "rebuilding" ? undefined : applying),
       lastIndexAtStart: () => this.#lastIndexAtStart,
@@ -543,6 +632,7 @@ export class StateMachine {
       engineVersion,
       watch,
       limits,
+      spaceLimit: () => this.#spaceLimit,
       hasProposals: () => this.#phase.kind === "proposed",
       ran: (database, job, outcome) => this.#ran(database, job, outcome),
       entryDiscarded: () => {

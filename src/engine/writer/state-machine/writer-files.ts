@@ -38,7 +38,7 @@ import type { StateMachineOptions } from "./state-machine-options.ts";
 
 /** What the files need from the state machine. */
 export interface WriterFilesParts
-  extends Pick<OpenDatabasesParts, "lastIndexAtStart" | "trace">,
+  extends Pick<OpenDatabasesParts, "lastIndexAtStart" | "trace" | "lent">,
     Pick<WriterConnectionOptions, "spaceLimit"> {
   readonly leader: LeaderParts;
   /** Returns the callback for a new connection. */
@@ -74,7 +74,7 @@ export class WriterFiles {
     const { meta, database, space } = this.catalog.connection;
     meta.claim(database);
     const { path: mainPath, openLimit, mainClosed, extensions = [] } = options;
-    const { lastIndexAtStart, trace } = parts;
+    const { lastIndexAtStart, trace, lent } = parts;
     const { tokens } = this.catalog;
     const [catalog, moves] = [new Catalog(database), new MoveTable(database)];
     const dir = databasesDirectory(mainPath);
@@ -86,6 +86,7 @@ export class WriterFiles {
       {
         mainPath,
         catalog,
+        lent,
         moves,
         space,
         openLimit,
@@ -148,6 +149,15 @@ export class WriterFiles {
     this.#committedMainId = databases.mainId;
     this.#linkMain();
     databases.openMain();
+  }
+
+  /** Continues the loans of an earlier writer. Call it before any database is opened. */
+  inheritLoans(): void {
+    const { catalog, databases } = this;
+    databases.lent.inherit(new Catalog(catalog.connection.database), catalog.applied);
+    for (const id of databases.lent.ids)
+      if (databases.quarantines.has(id)) databases.lent.remove(id);
+      else databases.discard(id);
   }
 
   /** Marks a database as untrusted, in the open transaction of the catalog. */

@@ -4,13 +4,14 @@
  */
 
 import { isDeepStrictEqual } from "node:util";
+import { deserialize, serialize } from "node:v8";
 import { SEED_BYTES, STEP_BYTES } from "../../../model/limits.ts";
-import type { StepAction } from "../../../model/write-action.ts";
+import { MOVABLE_BYTES_MAX, type StepAction } from "../../../model/write-action.ts";
 import { invariant, unreachable } from "../../../std/invariant.ts";
-import type { Replay, WriteContext } from "../../../wire/generated/messages.ts";
+import type { LoggedStep, Replay, WriteContext } from "../../../wire/generated/messages.ts";
 import { decodeReplay, isReplay } from "../../../wire/transaction-codec.ts";
 import { EngineFault, toStatementFailure } from "../../shared/sqlite/engine-fault.ts";
-import type { OpenTransaction, TransactionParts } from "./open-transaction.ts";
+import { EMPTY, type OpenTransaction, type TransactionParts } from "./open-transaction.ts";
 import { DONE, type RunOutcome, type StepOutcome, type StepRecorder } from "./step-recorder.ts";
 
 /**
@@ -32,6 +33,30 @@ export interface InterruptedTransaction {
   readonly steps: readonly EarlyStep[];
 }
 
+type Step = Pick<LoggedStep, "kind" | "batch" | "timeMs">;
+
+/** The state of a transaction between two steps, apart from its effects. */
+export interface TransactionMark {
+  readonly context: WriteContext;
+  readonly steps: readonly Step[];
+  /** How many of the steps had been executed. */
+  readonly count: number;
+  readonly digest: number;
+  readonly earlierTimes: readonly number[];
+  readonly timesLeft: number;
+  readonly replayedMs: number;
+  readonly keepsTimes: boolean;
+}
+
+export function encodeHistory(mark: TransactionMark): Uint8Array {
+  const context = { ...mark.context, action: undefined };
+  return serialize({ ...mark, context, steps: mark.steps.slice(0, mark.count) });
+}
+
+export function decodeHistory(history: Uint8Array): TransactionMark {
+  return deserialize(history);
+}
+
 /**
  * Once its steps and results exceed this size, a transaction waits for earlier writes to commit,
  * because that commit reruns its steps.
@@ -49,14 +74,18 @@ export class HeldTransactionExecutor {
   #early: EarlyStep[] | null = null;
   #earlyBytes = 0;
   /**
-   * If the transaction is a replay, the times that its remaining steps used in the earlier attempt,
-   * last step first.
+   * If the transaction is a replay, the times that its steps used in the earlier attempt, last step
+   * first, and how many of them are unused.
    */
-  #earlierTimes: number[] = [];
+  #earlierTimes: readonly number[] = [];
+  #timesLeft = 0;
   /** The latest of those times that a step has used again, or 0. */
   #replayedMs = 0;
   /** Whether those times stay as they are, because the transaction began with row locks. */
   #keepsTimes = false;
+  /** All steps so far, or null if they are too large for a move to a side writer. */
+  #steps: Step[] | null = null;
+  #stepsBytes = 0;
 
   constructor(parts: TransactionParts, transaction: OpenTransaction, recorder: StepRecorder) {
     this.#parts = parts;
@@ -109,19 +138,73 @@ export class HeldTransactionExecutor {
     }
     const seed = replay.seed.length === SEED_BYTES ? Buffer.from(replay.seed) : context.seed;
     this.#start({ ...context, seed }, false);
-    this.#earlierTimes = replay.stepTimesMs.toReversed();
+    this.#reuseTimes(replay.stepTimesMs);
     return DONE;
   }
 
   /** Opens an interactive transaction for one that has locked rows. See `Replay` for `timesMs`. */
   beginEscalated(context: WriteContext, timesMs: readonly number[]): void {
     this.#start(context, false);
-    this.#earlierTimes = timesMs.toReversed();
+    this.#reuseTimes(timesMs);
     this.#keepsTimes = true;
   }
 
+  #reuseTimes(timesMs: readonly number[]): void {
+    this.#earlierTimes = timesMs.toReversed();
+    this.#timesLeft = timesMs.length;
+  }
+
+  /** Returns what `takeOver` needs, or null if no transaction is open or it is too large. */
+  mark(): TransactionMark | null {
+    const [context, steps] = [this.#context, this.#steps];
+    if (context === null || steps === null) return null;
+    return {
+      context,
+      steps,
+      count: steps.length,
+      digest: this.#transaction.current().digest,
+      earlierTimes: this.#earlierTimes,
+      timesLeft: this.#timesLeft,
+      replayedMs: this.#replayedMs,
+      keepsTimes: this.#keepsTimes,
+    };
+  }
+
+  /**
+   * Continues a transaction that another connection has begun, by repeating its steps.
+   * @returns false if they have other effects now
+   */
+  takeOver(mark: TransactionMark): boolean {
+    this.#start(mark.context, false);
+    this.#steps = null;
+    for (const step of mark.steps) if (this.runStep(step).kind === "broken") return false;
+    this.#earlierTimes = mark.earlierTimes;
+    this.#timesLeft = mark.timesLeft;
+    this.#replayedMs = mark.replayedMs;
+    this.#keepsTimes = mark.keepsTimes;
+    return this.#transaction.current().digest === mark.digest;
+  }
+
+  /** Executes a step, whose batch must stay unchanged, in any transaction of the connection. */
+  runStep(step: Step): RunOutcome {
+    const { kind, batch, timeMs } = step;
+    if (this.#context !== null && this.#steps !== null) {
+      this.#stepsBytes += STEP_BYTES + batch.length;
+      if (this.#stepsBytes > MOVABLE_BYTES_MAX) this.#steps = null;
+      else this.#steps.push({ kind, batch, timeMs });
+    }
+    return kind === "run" ? this.#recorder.run(batch, timeMs) : this.#recorder.nest(kind);
+  }
+
+  #end(): void {
+    this.#context = null;
+    this.#steps = null;
+  }
+
   #start(context: WriteContext, isEarly: boolean): void {
-    this.#earlierTimes = [];
+    this.#steps = [];
+    this.#stepsBytes = 0;
+    this.#timesLeft = 0;
     this.#replayedMs = 0;
     this.#keepsTimes = false;
     this.#parts.functions.beginRequest(context.timeMs, context.seed);
@@ -140,7 +223,7 @@ export class HeldTransactionExecutor {
     const [context, steps] = [this.#context, this.#early];
     if (context === null) return null;
     invariant(steps !== null, "SQLite commits before a transaction, or between two");
-    this.#context = null;
+    this.#end();
     this.#transaction.rollback();
     return { context, steps };
   }
@@ -149,7 +232,7 @@ export class HeldTransactionExecutor {
   resume({ context, steps }: InterruptedTransaction): void {
     this.#start(context, false);
     for (const { batch, timeMs, outcome } of steps) {
-      const isSame = isDeepStrictEqual(this.#recorder.run(batch, timeMs), outcome);
+      const isSame = isDeepStrictEqual(this.runStep({ kind: "run", batch, timeMs }), outcome);
       if (!isSame)
         throw new EngineFault("a transaction step returned a different result after a commit");
     }
@@ -168,7 +251,7 @@ export class HeldTransactionExecutor {
       case "commit": {
         const { functions } = this.#parts;
         functions.latestNowMs = Math.max(functions.latestNowMs, this.#replayedMs);
-        this.#context = null;
+        this.#end();
         return this.#recorder.commit(context);
       }
       case "rollback":
@@ -176,7 +259,8 @@ export class HeldTransactionExecutor {
       case "savepoint":
       case "release":
       case "rollbackTo":
-        return this.#early === null ? this.#recorder.nest(step.kind) : NEEDS_COMMIT;
+        if (this.#early !== null) return NEEDS_COMMIT;
+        return this.runStep({ kind: step.kind, batch: EMPTY, timeMs: 0 });
       default:
         return unreachable(step);
     }
@@ -184,7 +268,7 @@ export class HeldTransactionExecutor {
 
   /** Rolls back the open transaction. */
   discard(): StepOutcome {
-    this.#context = null;
+    this.#end();
     this.#transaction.rollback();
     return DONE;
   }
@@ -194,8 +278,8 @@ export class HeldTransactionExecutor {
    * log time.
    */
   #takeEarlierTime({ timeMs: beganMs }: WriteContext): number | null {
-    const earlierMs = this.#earlierTimes.pop();
-    if (earlierMs === undefined) return null;
+    if (this.#timesLeft === 0) return null;
+    const earlierMs = this.#earlierTimes[--this.#timesLeft] ?? 0;
     if (earlierMs === 0 || this.#keepsTimes) return Math.min(earlierMs || beganMs, beganMs);
     // The step may see the timestamps of other writes, so its time must not precede them.
     const { latestNowMs } = this.#parts.functions;
@@ -210,7 +294,7 @@ export class HeldTransactionExecutor {
   #runNext(frame: Uint8Array, timeMs: number): RunOutcome {
     // Copy the batch, because the frame's memory will be reused.
     const batch = Buffer.from(frame);
-    const outcome = this.#recorder.run(batch, timeMs);
+    const outcome = this.runStep({ kind: "run", batch, timeMs });
     if (this.#early !== null) {
       this.#early.push({ batch, timeMs, outcome });
       const resultBytes = outcome.kind === "answer" ? outcome.result.length : 0;

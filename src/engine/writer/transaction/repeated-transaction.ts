@@ -44,8 +44,8 @@ export class RepeatedTransactionExecutor {
   }
 
   /** Executes a step after `repeat` or `hold`. */
-  runStep({ kind, batch, timeMs }: Pick<LoggedStep, "kind" | "batch" | "timeMs">): RunOutcome {
-    return kind === "run" ? this.#recorder.run(batch, timeMs) : this.#recorder.nest(kind);
+  runStep(step: Pick<LoggedStep, "kind" | "batch" | "timeMs">): RunOutcome {
+    return this.#held.runStep(step);
   }
 
   /** See `StepRecorder.withContext`. */

@@ -30,7 +30,7 @@ import {
 } from "./open-transaction.ts";
 
 export type StepOutcome =
-  | Exclude<ExecuteOutcome, { kind: "proposal" | "needsOwnTransaction" }>
+  | Exclude<ExecuteOutcome, { kind: "proposal" | "needsOwnTransaction" | "lent" }>
   | Committed;
 
 export type RunOutcome = Extract<ExecuteOutcome, { kind: "answer" | "failure" | "broken" }>;

@@ -24,8 +24,7 @@ import {
   catalogPath,
   databasesDirectory,
 } from "../../../../src/engine/shared/tables/catalog.ts";
-import { MetaTable } from "../../../../src/engine/shared/tables/meta-table.ts";
-import { indexOf } from "../../../../src/engine/writer/files/file-faults.ts";
+import { indexOf, MetaTable } from "../../../../src/engine/shared/tables/meta-table.ts";
 import { Reinstatement } from "../../../../src/engine/writer/files/reinstatement.ts";
 import type { StateMachine } from "../../../../src/engine/writer/state-machine/state-machine.ts";
 import * as files from "../../../../src/std/files.ts";
