@@ -80,7 +80,7 @@ beforeEach(() => {
   activity = new NodeActivity({
     id: 1,
     environment,
-    writer: driver.leader,
+    writer: driver.leader.activity,
     proposals,
     gate,
     readers,
