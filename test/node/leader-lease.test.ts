@@ -28,6 +28,7 @@ function aLeader(readLease = true) {
   const status = { id: 1, role: "leader", currentTerm: 2, commitIndex: 5, configuration: VOTERS };
   const rounds: number[] = [];
   const driver = {
+    appliedIn: (): number => driver.applied,
     applied: 5,
     readable: 5,
     revealed: 0,

@@ -52,7 +52,7 @@ test("a read fails if a repair replaced the database with an older one after the
     readers: {
       query: (_statement: unknown, _limits: unknown, sink: QuerySink) => void sinks.push(sink),
     },
-    driver: { applied: 7 },
+    driver: { appliedIn: () => 7 },
     refuseRead: () => null,
   } as unknown as ReadsParts);
   const seen: unknown[] = [];

@@ -26,7 +26,7 @@ function start(place: Place, maxWaitMs: number | undefined) {
       environment,
       metrics,
       admission,
-      driver: { applied: 0 },
+      driver: { appliedIn: () => 0 },
     },
     gate: {
       admit(_call: unknown, read: PendingQuery) {

@@ -72,3 +72,10 @@ export function peakOf(pids: readonly number[]): number {
   }
   return peak;
 }
+
+/** Returns the side writers of a node. */
+export function sideWritersOf(node: number | null): number[] {
+  const isSide = (pid: number) =>
+    !holdsWriterLock(pid) && openFilesOf(pid).some((path) => path.endsWith("side-writers.lock"));
+  return childrenOf(node ?? -1).filter(isSide);
+}
