@@ -545,6 +545,10 @@ export class WriterLeader {
     this.#stop = null;
     if (request.isDiscarded && received.kind === "proposal")
       return this.#driver.replaceWriter("cancel", STOP_REASONS.cancel);
+    // Unless the interrupt has reached a step, its transaction is still open in the writer.
+    const hasMissed = stop?.why.cause === "long_write" && received.kind !== "interrupted";
+    if (hasMissed && request.history === null && isStep(request.call.action))
+      request.isLong = false;
     if (received.kind !== "lent") this.#scheduler.executed(request);
     this.#driver.progressed();
     this.#execution.headSinceMs = this.#clock.nowMs();
