@@ -73,7 +73,7 @@ export class NodeActivity {
   problems(): Problem[] {
     const [holder] = this.#parts.writer
       .holders()
-      .filter(({ request, heldMs }) => !request.isOver && heldMs >= BLOCKED_MS)
+      .filter(({ request, heldMs, isAside }) => !request.isOver && heldMs >= BLOCKED_MS && !isAside)
       // A tenant's transaction blocks only that tenant, and must not be able to raise an alert.
       .filter(({ request }) => !("openedAtMs" in request && databaseOfUser(request.call.user)))
       .sort((one, other) => other.heldMs - one.heldMs);

@@ -78,9 +78,10 @@ class DatabaseQueue {
 
   /** @param isDraining whether open transactions go before administrative requests too */
   first(isDraining = false): WriteRequest | undefined {
+    if (this.finished !== null) return this.finished;
     if (this.holder !== null)
       return this.early?.stage === "executing" ? undefined : this.holder.waiting.first();
-    if (this.holds > 0) return this.finished ?? undefined;
+    if (this.holds > 0) return undefined;
     const first = this.waiting.first();
     if (this.rowSteps.length === 0 || (first?.isUrgent && !isDraining)) return first;
     return this.rowSteps.first() ?? first;
@@ -460,7 +461,8 @@ export class WriteScheduler {
 
   #take(queue: DatabaseQueue, request: WriteRequest): WriteRequest {
     const { transaction } = request;
-    if (queue.finished === request) queue.finished = null;
+    const isFinished = queue.finished === request;
+    if (isFinished) queue.finished = null;
     else (queue.holder?.waiting ?? queue.listOf(request)).shift();
     if (!request.isOver) request.stage = "executing";
     this.#noteActivity(request);
@@ -469,7 +471,7 @@ export class WriteScheduler {
       this.#markDirty(queue);
       queue.mustCommit = request.needsOwnTransaction;
       this.#hasSetting = request.isSetting;
-    } else if (request.isProvisional) {
+    } else if (request.isProvisional || (!isFinished && this.#mayBeLong(request))) {
       queue.holder = transaction;
       queue.early = this.isShared || this.isDirty ? request : null;
       this.#holders.add(transaction);
@@ -477,6 +479,16 @@ export class WriteScheduler {
     queue.isListed = false;
     this.#list(queue);
     return request;
+  }
+
+  /**
+   * Whether the final step of a transaction checks all foreign keys, and so may have to move to a
+   * side writer. The transaction then keeps its lock until the step has an outcome.
+   */
+  #mayBeLong({ call }: WriteRequest): boolean {
+    return (
+      this.isShared && call.action.kind === "commit" && call.writeOptions?.foreignKeys === false
+    );
   }
 
   /** Call this when the writer has executed a request. */

@@ -560,6 +560,8 @@ export class WriterLeader {
     const { proposals } = this.#parts;
     const outcome = this.rowLocks.executed(request, received);
     if (outcome === null || outcome.kind === "lent") return this.#driver.pump();
+    const isFinal = !request.isProvisional && outcome.kind !== "needsCommit";
+    if (isFinal && outcome.kind !== "interrupted") this.#endTransaction(request, null);
     if (outcome.kind === "proposal" && outcome.parts !== undefined) {
       request.stage = "proposed";
       const chain = proposals.chain([...outcome.parts, outcome.payload]);

@@ -329,12 +329,13 @@ test("a user's token can list and read all databases, but a database's token can
   });
 });
 
-test("a write that times out behind another tenant learns nothing about it", async () => {
+test("a write that times out behind another user learns nothing about it", async () => {
   const own = clientOf(tokens.acme, "acme");
   await own.exec("DELETE FROM t");
   const stop = new AbortController();
-  const secret = db.database("secret").with({ signal: stop.signal });
-  const holding = secret
+  const holding = db
+    .database("acme")
+    .with({ signal: stop.signal })
     .transaction((tx) => tx.exec(`UPDATE t SET n = (${ENDLESS})`))
     .catch(() => {});
   await expect
@@ -347,7 +348,7 @@ test("a write that times out behind another tenant learns nothing about it", asy
   stop.abort();
   await holding;
   expect(error).toMatchObject({ code: "DEADLINE_EXCEEDED" });
-  expect(JSON.stringify([error.message, error.facts])).not.toMatch(/secret|UPDATE|admin|blockedBy/);
+  expect(JSON.stringify([error.message, error.facts])).not.toMatch(/UPDATE|admin|blockedBy/);
 });
 
 test("a token's write or transaction is stopped at its own time limit", async () => {

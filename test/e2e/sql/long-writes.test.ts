@@ -223,6 +223,22 @@ test("a table rebuild keeps its child rows, and a failed transaction leaves noth
   ]);
 });
 
+test("a long check of the foreign keys at a commit moves to a side writer too", async () => {
+  await busy.exec(`CREATE TABLE parent (id INTEGER PRIMARY KEY); INSERT INTO parent VALUES (1);
+    CREATE TABLE child (a REFERENCES parent, b REFERENCES parent, c REFERENCES parent)`);
+  await busy.exec(`INSERT INTO child
+    WITH RECURSIVE c(x) AS (VALUES (1) UNION ALL SELECT x FROM c LIMIT 3000000) SELECT x, x, x FROM c`);
+  await expect.poll(() => sideWritersOf(leader.pid)).toEqual([]);
+  const rebuild = `CREATE TABLE new (id INTEGER PRIMARY KEY, n); INSERT INTO new SELECT id, 5 FROM parent;
+    DROP TABLE parent; ALTER TABLE new RENAME TO parent`;
+  const rebuilt = busy.transaction((tx) => tx.exec(rebuild), { foreignKeys: false });
+  await freeze(leader.pid);
+  await expectServed(other, leader);
+  thaw();
+  await rebuilt;
+  expect(await busy.prepare("SELECT n FROM parent").pluck().all()).toEqual([5]);
+});
+
 test("a follower serves other databases while it applies a long write, and never an old result", async () => {
   await busy.exec("INSERT INTO t VALUES (1)");
   const watched = on(follower, busy).prepare("SELECT count(*) FROM t").pluck().watch();
