@@ -2,21 +2,16 @@
  * The simulated writer and readers of a node. Commands take virtual time and run one after another.
  */
 
-import type { ReaderEngine, WriterEngine } from "../../src/engine/shared/ipc/child-engines.ts";
+import type { JobWatch, ReaderEngine, WriterEngine } from "../../src/engine/shared/ipc/child-engines.ts";
 import { contentCodec, verdictCodec } from "../../src/engine/shared/ipc/node-actions.ts";
-import { EngineFault, FileChanged } from "../../src/engine/shared/sqlite/engine-fault.ts";
-import { MAIN } from "../../src/model/databases.ts";
 import { toFailure } from "../../src/model/errors.ts";
-import type { QuarantineRequest } from "../../src/model/quarantine.ts";
-import type { ClusterSettings } from "../../src/model/settings.ts";
 import type {
   DatabaseHealth,
   Engine,
-  ExecuteJob,
+  LoanTerms,
   QuerySink,
   ReaderLimits,
   Readers,
-  RepairJob,
   RunningQuery,
   Writer,
   WriterEvents,
@@ -28,15 +23,16 @@ import type {
   DigestScope,
   RunningDigest,
 } from "../../src/ports/snapshot.ts";
-import type { Configuration, Entry, EntryId, LogIndex } from "../../src/raft/entry.ts";
+import type { Configuration, EntryId, LogIndex } from "../../src/raft/entry.ts";
 import { catalogChangeOf } from "../../src/wire/catalog-codec.ts";
 import { readCommitTime, writtenDatabaseOf } from "../../src/wire/log-codec.ts";
 import type { BlobRow } from "./checkers/whole-blobs.ts";
 import type { SimEnvironment } from "./environment.ts";
 import type { Prng } from "./prng.ts";
-
-/** Ends a simulated writer. No handler treats its code as the fault of a database. */
-export const CRASH = new EngineFault("signal SIGSEGV", { code: "SQLITE_NOMEM" });
+import type { Covered } from "./coverage.ts";
+import { LendingWriter, SimJobWatch } from "./lending-writer.ts";
+import { SideWriters } from "./side-writers.ts";
+import { SimWriter, type SimWriterParts } from "./sim-writer.ts";
 
 export interface BlobsContent {
   readonly rows: readonly BlobRow[];
@@ -59,12 +55,18 @@ export interface Content {
  */
 export type SimReader = Omit<ReaderEngine, "appliedIndex" | "readCatalog"> & {
   readonly appliedIndex?: number;
+  readonly isBehind?: boolean;
 };
 
 /** A node's databases, which outlive the node's processes. */
 export interface Store {
   /** Opens the database with the given engine version. @throws CRASH if that crashes the writer */
-  openWriter(engineVersion: string, isAfterCrash: boolean): WriterEngine;
+  openWriter(engineVersion: string, isAfterCrash: boolean, watch?: JobWatch): WriterEngine;
+  /** Whether some jobs are long, and move to side writers. */
+  readonly lends?: boolean;
+  openSideWriter?(terms: LoanTerms, watch: JobWatch): WriterEngine;
+  /** Whether a file is marked as lent, and whether one of those lacks entries. */
+  readonly loanState?: "none" | "marked" | "behind";
   openReader(): SimReader;
   /**
    * Simulates a power cut, which reverts each file to its last commit or to what is known to be on
@@ -86,7 +88,7 @@ export interface Store {
   content(): Content;
   /**
    * Reads one round of a content check as of the last commit. Returns null if a file is ahead of
-   * the catalog.
+   * the catalog, or lent and behind it.
    */
   digests(from: number): { databases: DatabaseContent[]; next?: number | undefined } | null;
   /** Durably stores an uploaded file. */
@@ -152,12 +154,14 @@ export class SimEngine implements Engine, ContentReader {
   /** Called when databases have turned out to lack entries. */
   onRecovered: () => void = () => {};
   onHealth: () => void = () => {};
+  onCovered: (name: Covered) => void = () => {};
   appliedIndex: LogIndex = 0;
   health: DatabaseHealth | null = null;
   readonly #store: Store;
   readonly #random: Prng;
   readonly #environment: SimEnvironment;
   readonly #engineVersion: string;
+  readonly #sides: SideWriters;
   #writer: SimWriter | null = null;
   #reader: SimReader | null = null;
   readonly #digests = new Set<RunningDigest>();
@@ -167,6 +171,7 @@ export class SimEngine implements Engine, ContentReader {
     this.#store = store;
     this.#random = random;
     this.#environment = environment;
+    this.#sides = new SideWriters({ store, environment, random, count: (name) => this.onCovered(name) });
     this.readers = {
       query: (statement, limits, sink) => this.#query(statement, limits, sink),
       databaseBytes: () => store.bytes(),
@@ -188,6 +193,7 @@ export class SimEngine implements Engine, ContentReader {
       },
       ready: (state) => {
         this.appliedIndex = state.appliedIndex;
+        if (state.hasLoans === true) this.onCovered("loans inherited");
         events.ready(state);
       },
       recovered: (next) => {
@@ -203,14 +209,28 @@ export class SimEngine implements Engine, ContentReader {
         events.committed(last);
       },
     };
-    const writer = new SimWriter(
-      { store: this.#store, environment: this.#environment, random: this.#random },
-      () => this.#store.openWriter(this.#engineVersion, isAfterCrash),
-      watched,
-      this.#writer,
-    );
-    this.#writer = writer;
-    return writer;
+    const [store, before, sides] = [this.#store, this.#writer, this.#sides];
+    const watch = store.lends === true ? new SimJobWatch() : undefined;
+    const parts: SimWriterParts = {
+      store,
+      environment: this.#environment,
+      random: this.#random,
+      isLockFree: () => before?.isDead !== false && sides.isEmpty,
+      open: () => store.openWriter(this.#engineVersion, isAfterCrash, watch),
+      using: (id) => sides.requireNone(id, "the writer uses"),
+    };
+    this.#writer =
+      watch === undefined ? new SimWriter(parts, watched) : new LendingWriter({ ...parts, watch, sides }, watched);
+    return this.#writer;
+  }
+
+  openSideWriter(terms: LoanTerms, events: WriterEvents): Writer {
+    return this.#sides.start(terms, events);
+  }
+
+  get hasLoans(): boolean {
+    const isLending = this.#writer instanceof LendingWriter && this.#writer.hasLoans;
+    return isLending || !this.#sides.isEmpty || (this.#store.loanState ?? "none") !== "none";
   }
 
   exchange(mark: EntryId, done: (error: Error | null) => void): void {
@@ -251,7 +271,8 @@ export class SimEngine implements Engine, ContentReader {
       open: () => {
         later(5, () => {
           const found = this.#store.digests(from);
-          if (found === null) return end(new Error("a database is ahead"));
+          if (found === null && this.#store.loanState === "behind") this.onCovered("content checks during a loan");
+          if (found === null) return end(new Error("a database is ahead or lent"));
           this.onContentRead();
           events.opened({ index: this.appliedIndex, term: 0 });
           later(300, () => {
@@ -286,11 +307,16 @@ export class SimEngine implements Engine, ContentReader {
   /** Ends the writer and the reader. The node starts new ones. */
   crash(): void {
     this.#writer?.kill();
-    this.die();
+    this.#closeReader();
   }
 
   die(): void {
     this.#writer?.die();
+    this.#sides.die();
+    this.#closeReader();
+  }
+
+  #closeReader(): void {
     this.#reader?.close();
     this.#reader = null;
   }
@@ -304,6 +330,7 @@ export class SimEngine implements Engine, ContentReader {
       try {
         this.#reader ??= this.#store.openReader();
         for (let chunk = this.#reader.start(statement, database); ; chunk = this.#reader.next()) {
+          if (this.#reader.isBehind === true) this.onCovered("reads of a file that is behind");
           sink.chunk(chunk.bytes, chunk.done, this.#reader.appliedIndex ?? this.appliedIndex);
           if (chunk.done) return;
         }
@@ -320,202 +347,3 @@ export class SimEngine implements Engine, ContentReader {
   }
 }
 
-/**
- * This is long enough for the leader to restart the write, but shorter than the clients' deadline.
- */
-const LONG_WRITE_MS = 700;
-
-class SimWriter implements Writer {
-  /** A simulated job never waits for a core. */
-  readonly busyMs = Number.POSITIVE_INFINITY;
-  readonly #store: Store;
-  readonly #random: Prng;
-  readonly #environment: SimEnvironment;
-  readonly #events: WriterEvents;
-  readonly #openEngine: () => WriterEngine;
-  #engine: WriterEngine | null = null;
-  #settings: ClusterSettings | null = null;
-  #health: DatabaseHealth | undefined | null = null;
-  #isTraced = false;
-  #dead = false;
-  /** The time at which the writer becomes free. This serializes its commands. */
-  #freeAtMs = 0;
-  readonly #calls: ((engine: WriterEngine) => void)[] = [];
-
-  constructor(
-    { store, environment, random }: { store: Store; environment: SimEnvironment; random: Prng },
-    openEngine: () => WriterEngine,
-    events: WriterEvents,
-    before: SimWriter | null,
-  ) {
-    this.#store = store;
-    this.#environment = environment;
-    this.#random = random;
-    this.#openEngine = openEngine;
-    this.#events = events;
-    this.#open(before);
-  }
-
-  /** Waits until the previous writer has exited, just as a real writer waits for the file lock. */
-  #open(before: SimWriter | null): void {
-    this.#environment.after(5 + this.#random.next() * 30, () => {
-      if (this.#dead) return;
-      if (before !== null && !before.#dead) return this.#open(before);
-      try {
-        this.#engine = this.#openEngine();
-      } catch (error) {
-        if (error !== CRASH) throw error;
-        this.die();
-        return this.#events.exited(CRASH.message);
-      }
-      this.#engine.trace = (id) => {
-        if (this.#isTraced) this.#events.using?.(id);
-        this.#crashIfPoisoned(id);
-      };
-      const { state } = this.#engine;
-      this.#settings = state.settings;
-      const { changed } = this.#store;
-      if (changed === "") return this.#events.ready(state);
-      this.#engine.close();
-      this.#engine = null;
-      this.#events.ready({ ...state, changed });
-    });
-  }
-
-  #do(run: (engine: WriterEngine) => void): void {
-    const nowMs = this.#environment.monotonicMs();
-    this.#freeAtMs = Math.max(this.#freeAtMs, nowMs) + this.#random.next() * 0.5;
-    // A change of the clock's rate can reorder the timers, but a pipe keeps its order.
-    this.#calls.push(run);
-    this.#environment.after(this.#freeAtMs - nowMs, () => {
-      const oldest = this.#calls.shift();
-      if (this.#dead || this.#engine === null) return;
-      try {
-        oldest?.(this.#engine);
-        this.#reportHealth();
-      } catch (error) {
-        if (!(error instanceof EngineFault)) throw error;
-        if (error instanceof FileChanged) return this.#changed(error.message);
-        this.die();
-        this.#events.exited(error.message);
-      }
-    });
-  }
-
-  #crashIfPoisoned(id: number | undefined): void {
-    const { poison } = this.#store;
-    if (poison?.crashes === "writer" && poison.id === id) throw CRASH;
-  }
-
-  #reportHealth(): void {
-    const health = this.#engine?.health;
-    if (health === undefined || this.#health === null || health === this.#health) return;
-    this.#health = health;
-    this.#events.health?.(health);
-  }
-
-  quarantine(requests: readonly QuarantineRequest[], lastIndex?: number): void {
-    // Without requests, this would only use up random numbers.
-    if (requests.length === 0 && this.#store.locate === undefined) return;
-    this.#do((engine) => {
-      this.#health ??= undefined;
-      engine.quarantine?.(requests, lastIndex);
-    });
-  }
-
-  repair(job: RepairJob): void {
-    this.trace();
-    this.#do((engine) => engine.repair?.(job));
-  }
-
-  trace(): void {
-    this.#isTraced = true;
-  }
-
-  /** Reports an external modification, after which the writer executes nothing more. */
-  #changed(what: string): void {
-    this.#store.changed = what;
-    this.#engine?.close();
-    this.#engine = null;
-    this.#events.changed(what);
-  }
-
-  execute(job: ExecuteJob): void {
-    if (this.#random.chance(0.001)) {
-      this.#freeAtMs = Math.max(this.#freeAtMs, this.#environment.monotonicMs()) + LONG_WRITE_MS;
-    }
-    this.#do((engine) => {
-      if (this.#store.poison !== undefined)
-        this.#crashIfPoisoned(this.#store.locate?.(job.writeOptions?.database ?? MAIN)?.id);
-      const outcome = engine.execute(job);
-      this.#reportHealth();
-      this.#events.executed(job.id, outcome);
-    });
-  }
-
-  unlock(database: string, owner: number): void {
-    this.#do((engine) => engine.unlock(database, owner));
-  }
-
-  apply(entries: readonly Entry[]): void {
-    this.#do((engine) => {
-      const { last, mismatch } = engine.apply(entries);
-      this.#perhapsCheckpoint(engine);
-      this.#reportSettings(engine);
-      this.#events.applied(last, mismatch);
-    });
-  }
-
-  commit(last: EntryId): void {
-    this.#do((engine) => {
-      engine.commit(last, () => this.#perhapsCheckpoint(engine));
-      this.#reportSettings(engine);
-      this.#events.committed(last);
-    });
-  }
-
-  recover(entries: readonly Entry[]): void {
-    this.#do((engine) => this.#events.recovered?.(engine.recover?.(entries) ?? null));
-  }
-
-  configure(configuration: Configuration): void {
-    this.#do((engine) => engine.configure(configuration));
-  }
-
-  #reportSettings({ state }: WriterEngine): void {
-    if (state.settings === this.#settings) return;
-    this.#settings = state.settings;
-    this.#events.settings(state.settings);
-  }
-
-  #perhapsCheckpoint(engine: WriterEngine): void {
-    if (!this.#random.chance(0.05)) return;
-    if (engine.checkpoint()?.complete !== true) return;
-    const { appliedIndex, floor = appliedIndex } = engine.state;
-    this.#store.checkpointed(appliedIndex);
-    this.#environment.defer(() => {
-      if (!this.#dead) this.#events.checkpointed(floor);
-    });
-  }
-
-  /** The simulated database needs no space. */
-  limitSpace(): void {}
-
-  kill(): void {
-    if (this.#dead) return;
-    this.die();
-    this.#environment.defer(() => this.#events.exited("killed"));
-  }
-
-  close(): void {
-    this.kill();
-  }
-
-  /** Rolls back the open transaction, as if the process had been killed. */
-  die(): void {
-    if (this.#dead) return;
-    this.#dead = true;
-    this.#engine?.close();
-    this.#engine = null;
-  }
-}

@@ -21,6 +21,8 @@ export interface FetcherParts {
   sourceOf(from: NodeId): Store | null;
   /** Makes a source quarantine a database in which it has found damage. */
   damaged(from: NodeId, id: number, reason: string): void;
+  /** Called when a snapshot waits for a side writer of its source. */
+  waited(): void;
 }
 
 /** This is long enough for the leader to change during a transfer. */
@@ -65,8 +67,12 @@ export class SimFetcher implements SnapshotFetcher {
         if (!cancelled) run();
       });
     };
-    later(random.next() * 20, () => {
+    const copy = (): void => {
       const source = sourceOf(from);
+      if (source?.loanState === "behind") {
+        this.#parts.waited();
+        return later(50, copy);
+      }
       snapshot = source?.copy() ?? null;
       if (snapshot === null) return events.failed("it cannot be reached");
       if (snapshot.mark.index < atLeast) return events.failed("the source lags");
@@ -75,7 +81,8 @@ export class SimFetcher implements SnapshotFetcher {
         store.keep(snapshot);
         events.ready(snapshot.mark, snapshot.configuration);
       });
-    });
+    };
+    later(random.next() * 20, copy);
     return {
       cancel: () => {
         cancelled = true;

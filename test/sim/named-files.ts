@@ -13,6 +13,7 @@ import fs, {
 } from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 import { dirname, join } from "node:path";
+import { markLent, readLentMarker, unmarkLent } from "../../src/engine/shared/data-dir/loan-marker.ts";
 import { removeDatabaseFiles } from "../../src/engine/shared/data-dir/pack.ts";
 import { withDatabaseFile } from "../../src/engine/shared/sqlite/database-file.ts";
 import { CATALOG_FILE } from "../../src/engine/shared/tables/catalog.ts";
@@ -88,6 +89,15 @@ export class NamedFiles {
     }
     // After a restart, whatever the files contain is on disk.
     for (const name of this.#names()) this.synced(join(this.#dir, name));
+  }
+
+  /** The markers of loans are never synced, so a power cut can remove, empty or revive them. */
+  scrambleMarkers(random: Pick<Prng, "chance">): void {
+    for (const name of this.#names()) {
+      const path = join(this.#dir, name);
+      if (random.chance(0.1)) markLent(path, 0);
+      else if (readLentMarker(path) !== null && random.chance(0.4)) unmarkLent(path);
+    }
   }
 
   /** Replaces the whole directory. */

@@ -41,7 +41,7 @@ export interface SimOptions extends Choice {
   readonly seed: number;
   readonly fault?: InjectedFault;
   /**
-   * `model` is fast, `sqlite` uses the real executor, `databases` adds named databases, and
+   * `model` is fast, `sqlite` uses the real executor, `databases` adds named databases and side writers, and
    * `victim` adds one that gets broken. With `main`, it is main that gets broken. By default, the
    * seed decides.
    */
@@ -218,6 +218,7 @@ class Simulation {
             id,
             storeRandom,
             new Prng(seed, `cache${id}`).pick(CACHE_SIZES),
+ hasNamed,
           );
     const readLease = options.readLease ?? new Prng(seed, "lease").chance(0.25);
     this.#world = new World({ seed, founders, hosts, victim, readLease, makeStore });
@@ -337,6 +338,10 @@ class Simulation {
     const isServing = ({ life }: Host) => life?.node.status().unavailableReason === undefined;
     this.#until(CONVERGENCE_MS, () => this.#isQuiet() && this.#members().every(isServing));
     demand(this.#isQuiet(), "convergence", () => JSON.stringify(this.#indexes()));
+    const isReturned = () => this.#members().every(({ life }) => life?.engine.hasLoans !== true);
+    const isSettled = () => isReturned() && this.#isQuiet() && this.#members().every(isServing);
+    this.#until(CONVERGENCE_MS, isSettled);
+    demand(isReturned(), "every loan ends", () => JSON.stringify(this.#indexes()));
     this.#compareDatabases();
   }
 

@@ -10,7 +10,7 @@ import Database from "better-sqlite3";
 import { DatabaseReaders } from "../../src/engine/reader/database-readers.ts";
 import { findDamage } from "../../src/engine/shared/content/find-damage.ts";
 import { markOrigin, removeDatabaseFiles } from "../../src/engine/shared/data-dir/pack.ts";
-import type { ReaderEngine, WriterEngine } from "../../src/engine/shared/ipc/child-engines.ts";
+import type { JobWatch, ReaderEngine, WriterEngine } from "../../src/engine/shared/ipc/child-engines.ts";
 import { withDatabaseFile } from "../../src/engine/shared/sqlite/database-file.ts";
 import {
   Catalog,
@@ -29,9 +29,13 @@ import type { EntryId, LogIndex } from "../../src/raft/entry.ts";
 import { fileSize } from "../../src/std/files.ts";
 import { decodeConfiguration } from "../../src/wire/configuration-codec.ts";
 import { type BlobRow, LOOK_AT_BLOBS, LOST_CONTENTS } from "./checkers/whole-blobs.ts";
-import { type BlobsContent, type Content, CRASH, type SimSnapshot, type Store } from "./engine.ts";
+import { type BlobsContent, type Content, type SimSnapshot, type Store } from "./engine.ts";
 import { catalogWatchers, contentOf, type FileContents, NamedFiles } from "./named-files.ts";
 import type { Prng } from "./prng.ts";
+import { CRASH } from "./sim-writer.ts";
+import { markedFiles } from "../../src/engine/shared/data-dir/loan-marker.ts";
+import { SideWriter } from "../../src/engine/writer/state-machine/side-writer.ts";
+import type { LoanTerms } from "../../src/ports/engine.ts";
 
 interface Pack {
   readonly catalog: Buffer;
@@ -51,6 +55,7 @@ export class SqliteStore implements Store {
   /** The catalog as of its last complete checkpoint or sync. */
   #checkpoint: Buffer | null = null;
   #kept: SimSnapshot | null = null;
+  readonly lends: boolean;
   poison: Store["poison"];
   changed = "";
   hasMainChanged = false;
@@ -58,7 +63,8 @@ export class SqliteStore implements Store {
   checkpointIndex: LogIndex = 0;
 
   /** @param openMax how many named databases stay open */
-  constructor(directory: string, id: number, random: Prng, openMax: number) {
+  constructor(directory: string, id: number, random: Prng, openMax: number, lends: boolean) {
+    this.lends = lends;
     this.#path = join(directory, `n${id}`, "main.db");
     this.#catalogPath = catalogPath(this.#path);
     this.#random = random;
@@ -70,11 +76,12 @@ export class SqliteStore implements Store {
     });
   }
 
-  openWriter(engineVersion: string, isAfterCrash: boolean): WriterEngine {
+  openWriter(engineVersion: string, isAfterCrash: boolean, given?: JobWatch): WriterEngine {
     const options = {
       path: this.#path,
       engineVersion,
       isAfterCrash,
+      lends: this.lends,
       limits: LIMITS,
       openLimit: { count: this.#openMax, keptWals: 1 },
     };
@@ -85,8 +92,22 @@ export class SqliteStore implements Store {
       if (hasOpened) throw CRASH;
     }
     // An interrupt can arrive when a job has done all its work.
-    const watch = { start() {}, finish: () => this.#random.chance(0.01), elapsedMs: () => 0 };
+    const watch = { start() {}, finish: () => this.#random.chance(0.01) || given?.finish() === true, elapsedMs: () => given?.elapsedMs() ?? 0 };
     return new StateMachine({ ...options, watch });
+  }
+
+  openSideWriter(terms: LoanTerms, watch: JobWatch): WriterEngine {
+    return new SideWriter({ path: this.#path, limits: LIMITS, watch }, terms);
+  }
+
+  get loanState(): "none" | "marked" | "behind" {
+    const marked = markedFiles(databasesDirectory(this.#path));
+    if (marked.length === 0) return "none";
+    const isBehind = this.#catalog((catalog) => catalog.all())?.some(({ id, appliedIndex }) => {
+      const path = databasePath(this.#path, id);
+      return marked.includes(path) && storedIndex(path) < appliedIndex;
+    });
+    return isBehind === true ? "behind" : "marked";
   }
 
   openReader(): ReaderEngine {
@@ -95,6 +116,7 @@ export class SqliteStore implements Store {
 
   crashed(): void {
     this.#named.crashed(this.#random);
+    if (this.lends) this.#named.scrambleMarkers(this.#random);
     if (this.#checkpoint === null || !this.#random.chance(0.5)) return;
     removeDatabaseFiles(this.#catalogPath);
     writeFileSync(this.#catalogPath, this.#checkpoint);
@@ -265,7 +287,7 @@ export class SqliteStore implements Store {
       snapshot.open();
       return { databases: snapshot.files.map((file) => snapshot.read(file)), next: snapshot.next };
     } catch (error) {
-      if (String(error).includes("already has later entries")) return null;
+      if (/already has later entries|applying a long write/.test(String(error))) return null;
       throw error;
     } finally {
       snapshot.close();

@@ -291,6 +291,7 @@ export class World {
       random: new Prng(seed, `fetcher${label}`),
       store: host.store,
       sourceOf: (from) => this.#source(from, host.id),
+      waited: () => this.coverage.add("snapshots during a loan"),
       damaged: (from, id, reason) =>
         this.host(from).life?.node.quarantine({ id, cause: "corrupt", reason }),
     });
@@ -311,6 +312,7 @@ export class World {
       const digest = this.atlas.isDataChanged(host.id) ? null : host.store.digest();
       this.guard(() => this.referee.applied(view, index, digest));
     };
+    engine.onCovered = (name) => this.coverage.add(name);
     engine.onChanged = () => this.coverage.add("changes from outside found");
     engine.onHealth = () => this.#checkChangedData(host);
     engine.onRecovered = () => this.coverage.add("databases recovered");
@@ -365,6 +367,7 @@ export class World {
     host.life = null;
     life.environment.alive = false;
     this.network.down(life.transport, "crashed");
+    if (life.engine.hasLoans) this.coverage.add(how === "killed" ? "kills during a loan" : "power cuts during a loan");
     life.engine.die();
     if (how === "killed") host.faults.disk.kill();
     else this.#losePower(host);

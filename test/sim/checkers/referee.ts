@@ -13,6 +13,7 @@ import { EngineVersionRule } from "./engine-version.ts";
 import { IndexOrder } from "./index-order.ts";
 import { LeaderCompleteness } from "./leader-completeness.ts";
 import { LogMatching } from "./log-matching.ts";
+import { LogTime } from "./log-time.ts";
 import { Monotony } from "./monotony.ts";
 import { OneVote } from "./one-vote.ts";
 import { ProgressTruth } from "./progress-truth.ts";
@@ -46,9 +47,11 @@ export class Referee {
     const { disks, ledger } = this;
     const isDamaged = (id: NodeId) => parts.isDamaged(id);
     this.configurations = new ConfigurationChain(ledger, parts.founders);
+    const times = new LogTime();
     ledger.onCommitted = (index, { change }, entry) => {
       this.versions.committed(entry);
       this.chains.committed(entry);
+      times.committed(entry);
       if (change !== null) this.configurations.committed(index, change);
     };
     // Order matters, because later checkers depend on earlier ones such as the ledger.
