@@ -2,7 +2,11 @@
  * The simulated writer and readers of a node. Commands take virtual time and run one after another.
  */
 
-import type { JobWatch, ReaderEngine, WriterEngine } from "../../src/engine/shared/ipc/child-engines.ts";
+import type {
+  JobWatch,
+  ReaderEngine,
+  WriterEngine,
+} from "../../src/engine/shared/ipc/child-engines.ts";
 import { contentCodec, verdictCodec } from "../../src/engine/shared/ipc/node-actions.ts";
 import { toFailure } from "../../src/model/errors.ts";
 import type {
@@ -27,10 +31,10 @@ import type { Configuration, EntryId, LogIndex } from "../../src/raft/entry.ts";
 import { catalogChangeOf } from "../../src/wire/catalog-codec.ts";
 import { readCommitTime, writtenDatabaseOf } from "../../src/wire/log-codec.ts";
 import type { BlobRow } from "./checkers/whole-blobs.ts";
-import type { SimEnvironment } from "./environment.ts";
-import type { Prng } from "./prng.ts";
 import type { Covered } from "./coverage.ts";
+import type { SimEnvironment } from "./environment.ts";
 import { LendingWriter, SimJobWatch } from "./lending-writer.ts";
+import type { Prng } from "./prng.ts";
 import { SideWriters } from "./side-writers.ts";
 import { SimWriter, type SimWriterParts } from "./sim-writer.ts";
 
@@ -64,6 +68,8 @@ export interface Store {
   openWriter(engineVersion: string, isAfterCrash: boolean, watch?: JobWatch): WriterEngine;
   /** Whether some jobs are long, and move to side writers. */
   readonly lends?: boolean;
+  /** The factor by which its side writers are slower at applying entries. */
+  readonly applySlowness?: number;
   openSideWriter?(terms: LoanTerms, watch: JobWatch): WriterEngine;
   /** Whether a file is marked as lent, and whether one of those lacks entries. */
   readonly loanState?: "none" | "marked" | "behind";
@@ -171,7 +177,12 @@ export class SimEngine implements Engine, ContentReader {
     this.#store = store;
     this.#random = random;
     this.#environment = environment;
-    this.#sides = new SideWriters({ store, environment, random, count: (name) => this.onCovered(name) });
+    this.#sides = new SideWriters({
+      store,
+      environment,
+      random,
+      count: (name) => this.onCovered(name),
+    });
     this.readers = {
       query: (statement, limits, sink) => this.#query(statement, limits, sink),
       databaseBytes: () => store.bytes(),
@@ -220,7 +231,9 @@ export class SimEngine implements Engine, ContentReader {
       using: (id) => sides.requireNone(id, "the writer uses"),
     };
     this.#writer =
-      watch === undefined ? new SimWriter(parts, watched) : new LendingWriter({ ...parts, watch, sides }, watched);
+      watch === undefined
+        ? new SimWriter(parts, watched)
+        : new LendingWriter({ ...parts, watch, sides }, watched);
     return this.#writer;
   }
 
@@ -271,7 +284,8 @@ export class SimEngine implements Engine, ContentReader {
       open: () => {
         later(5, () => {
           const found = this.#store.digests(from);
-          if (found === null && this.#store.loanState === "behind") this.onCovered("content checks during a loan");
+          if (found === null && this.#store.loanState === "behind")
+            this.onCovered("content checks during a loan");
           if (found === null) return end(new Error("a database is ahead or lent"));
           this.onContentRead();
           events.opened({ index: this.appliedIndex, term: 0 });
@@ -346,4 +360,3 @@ export class SimEngine implements Engine, ContentReader {
     };
   }
 }
-

@@ -14,7 +14,12 @@ export class SimJobWatch implements JobWatch {
   #tookMs = 0;
   #isInterrupted = false;
 
-  execute(engine: WriterEngine, job: ExecuteJob, tookMs: number, isInterrupted = false): ExecuteOutcome {
+  execute(
+    engine: WriterEngine,
+    job: ExecuteJob,
+    tookMs: number,
+    isInterrupted = false,
+  ): ExecuteOutcome {
     [this.#tookMs, this.#isInterrupted] = [tookMs, isInterrupted];
     try {
       return engine.execute(job, () => Math.floor(tookMs));

@@ -13,7 +13,11 @@ import fs, {
 } from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 import { dirname, join } from "node:path";
-import { markLent, readLentMarker, unmarkLent } from "../../src/engine/shared/data-dir/loan-marker.ts";
+import {
+  markLent,
+  readLentMarker,
+  unmarkLent,
+} from "../../src/engine/shared/data-dir/loan-marker.ts";
 import { removeDatabaseFiles } from "../../src/engine/shared/data-dir/pack.ts";
 import { withDatabaseFile } from "../../src/engine/shared/sqlite/database-file.ts";
 import { CATALOG_FILE } from "../../src/engine/shared/tables/catalog.ts";

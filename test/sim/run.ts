@@ -139,6 +139,9 @@ const PACES_MS = [10, 40, 80, 80, 160];
  */
 const CACHE_SIZES = [1, 2, 2, 8, 8, 8];
 
+/** On some nodes, a lent file stays behind for long enough to meet reads and snapshots. */
+const SIDE_SLOWNESS = [1, 1, 4];
+
 /** Events that are counted by their log lines. */
 const LOGGED = [
   ["databases quarantined", "quarantined a database"],
@@ -218,7 +221,7 @@ class Simulation {
             id,
             storeRandom,
             new Prng(seed, `cache${id}`).pick(CACHE_SIZES),
- hasNamed,
+            hasNamed ? new Prng(seed, `sides${id}`).pick(SIDE_SLOWNESS) : null,
           );
     const readLease = options.readLease ?? new Prng(seed, "lease").chance(0.25);
     this.#world = new World({ seed, founders, hosts, victim, readLease, makeStore });

@@ -161,11 +161,15 @@ class SimSideWriter implements Writer {
   }
 
   apply(entries: readonly Entry[]): void {
-    this.#call(APPLY_MS, (engine) => {
-      const { last, mismatch } = engine.apply(entries);
-      this.#parts.count("entries applied aside");
-      return () => this.#events.applied(last, mismatch);
-    });
+    const { applySlowness = 1 } = this.#parts.store;
+    this.#call(
+      APPLY_MS.map((ms) => ms * applySlowness),
+      (engine) => {
+        const { last, mismatch } = engine.apply(entries);
+        this.#parts.count("entries applied aside");
+        return () => this.#events.applied(last, mismatch);
+      },
+    );
   }
 
   close(): void {

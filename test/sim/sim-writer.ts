@@ -5,7 +5,15 @@ import { EngineFault, FileChanged } from "../../src/engine/shared/sqlite/engine-
 import { MAIN } from "../../src/model/databases.ts";
 import type { QuarantineRequest } from "../../src/model/quarantine.ts";
 import type { ClusterSettings } from "../../src/model/settings.ts";
-import type { DatabaseHealth, ExecuteJob, ExecuteOutcome, LoanReport, RepairJob, Writer, WriterEvents } from "../../src/ports/engine.ts";
+import type {
+  DatabaseHealth,
+  ExecuteJob,
+  ExecuteOutcome,
+  LoanReport,
+  RepairJob,
+  Writer,
+  WriterEvents,
+} from "../../src/ports/engine.ts";
 import type { Configuration, Entry, EntryId } from "../../src/raft/entry.ts";
 import type { Store } from "./engine.ts";
 import type { SimEnvironment } from "./environment.ts";
@@ -219,10 +227,10 @@ export class SimWriter implements Writer {
 
   recover(entries: readonly Entry[]): void {
     this.call((engine) => {
- const next = engine.recover?.(entries) ?? null;
- this.reportLoans(engine);
- this.#events.recovered?.(next);
-});
+      const next = engine.recover?.(entries) ?? null;
+      this.reportLoans(engine);
+      this.#events.recovered?.(next);
+    });
   }
 
   configure(configuration: Configuration): void {

@@ -9,8 +9,13 @@ import { basename, dirname, join } from "node:path";
 import Database from "better-sqlite3";
 import { DatabaseReaders } from "../../src/engine/reader/database-readers.ts";
 import { findDamage } from "../../src/engine/shared/content/find-damage.ts";
+import { markedFiles } from "../../src/engine/shared/data-dir/loan-marker.ts";
 import { markOrigin, removeDatabaseFiles } from "../../src/engine/shared/data-dir/pack.ts";
-import type { JobWatch, ReaderEngine, WriterEngine } from "../../src/engine/shared/ipc/child-engines.ts";
+import type {
+  JobWatch,
+  ReaderEngine,
+  WriterEngine,
+} from "../../src/engine/shared/ipc/child-engines.ts";
 import { withDatabaseFile } from "../../src/engine/shared/sqlite/database-file.ts";
 import {
   Catalog,
@@ -22,20 +27,19 @@ import {
 } from "../../src/engine/shared/tables/catalog.ts";
 import { storedIndex } from "../../src/engine/shared/tables/meta-table.ts";
 import { ContentSnapshot } from "../../src/engine/worker/content-snapshot.ts";
+import { SideWriter } from "../../src/engine/writer/state-machine/side-writer.ts";
 import { StateMachine } from "../../src/engine/writer/state-machine/state-machine.ts";
 import { MAIN, MAIN_ID } from "../../src/model/databases.ts";
 import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
+import type { LoanTerms } from "../../src/ports/engine.ts";
 import type { EntryId, LogIndex } from "../../src/raft/entry.ts";
 import { fileSize } from "../../src/std/files.ts";
 import { decodeConfiguration } from "../../src/wire/configuration-codec.ts";
 import { type BlobRow, LOOK_AT_BLOBS, LOST_CONTENTS } from "./checkers/whole-blobs.ts";
-import { type BlobsContent, type Content, type SimSnapshot, type Store } from "./engine.ts";
+import type { BlobsContent, Content, SimSnapshot, Store } from "./engine.ts";
 import { catalogWatchers, contentOf, type FileContents, NamedFiles } from "./named-files.ts";
 import type { Prng } from "./prng.ts";
 import { CRASH } from "./sim-writer.ts";
-import { markedFiles } from "../../src/engine/shared/data-dir/loan-marker.ts";
-import { SideWriter } from "../../src/engine/writer/state-machine/side-writer.ts";
-import type { LoanTerms } from "../../src/ports/engine.ts";
 
 interface Pack {
   readonly catalog: Buffer;
@@ -56,15 +60,26 @@ export class SqliteStore implements Store {
   #checkpoint: Buffer | null = null;
   #kept: SimSnapshot | null = null;
   readonly lends: boolean;
+  readonly applySlowness: number;
   poison: Store["poison"];
   changed = "";
   hasMainChanged = false;
   losses = 0;
   checkpointIndex: LogIndex = 0;
 
-  /** @param openMax how many named databases stay open */
-  constructor(directory: string, id: number, random: Prng, openMax: number, lends: boolean) {
-    this.lends = lends;
+  /**
+   * @param openMax how many named databases stay open
+   * @param applySlowness see `Store`. It is null if the node has no side writers
+   */
+  constructor(
+    directory: string,
+    id: number,
+    random: Prng,
+    openMax: number,
+    applySlowness: number | null,
+  ) {
+    this.lends = applySlowness !== null;
+    this.applySlowness = applySlowness ?? 1;
     this.#path = join(directory, `n${id}`, "main.db");
     this.#catalogPath = catalogPath(this.#path);
     this.#random = random;
@@ -92,7 +107,11 @@ export class SqliteStore implements Store {
       if (hasOpened) throw CRASH;
     }
     // An interrupt can arrive when a job has done all its work.
-    const watch = { start() {}, finish: () => this.#random.chance(0.01) || given?.finish() === true, elapsedMs: () => given?.elapsedMs() ?? 0 };
+    const watch = {
+      start() {},
+      finish: () => this.#random.chance(0.01) || given?.finish() === true,
+      elapsedMs: () => given?.elapsedMs() ?? 0,
+    };
     return new StateMachine({ ...options, watch });
   }
 

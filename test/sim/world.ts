@@ -367,7 +367,8 @@ export class World {
     host.life = null;
     life.environment.alive = false;
     this.network.down(life.transport, "crashed");
-    if (life.engine.hasLoans) this.coverage.add(how === "killed" ? "kills during a loan" : "power cuts during a loan");
+    if (life.engine.hasLoans)
+      this.coverage.add(how === "killed" ? "kills during a loan" : "power cuts during a loan");
     life.engine.die();
     if (how === "killed") host.faults.disk.kill();
     else this.#losePower(host);

@@ -3,6 +3,7 @@
 import { CONFIRMATION_MUTANTS } from "./confirmation.ts";
 import { DATABASE_MUTANTS } from "./databases.ts";
 import { LEASE_MUTANTS } from "./lease.ts";
+import { LOAN_MUTANTS } from "./loans.ts";
 import type { Mutant } from "./mutation.ts";
 import { PROMISE_MUTANTS } from "./promises.ts";
 import { RAFT_MUTANTS } from "./raft.ts";
@@ -14,5 +15,6 @@ export const MUTANTS: readonly Mutant[] = [
   ...LEASE_MUTANTS,
   ...CONFIRMATION_MUTANTS,
   ...DATABASE_MUTANTS,
+  ...LOAN_MUTANTS,
   ...SHARD_MUTANTS,
 ];

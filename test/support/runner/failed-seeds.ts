@@ -54,6 +54,8 @@ export const FAILED_SEEDS = {
     9102853,
     // Unlike a real node, a simulated one sent a snapshot before it had recovered from a power cut.
     9403689,
+    // A step that its interrupt had missed moved to a side writer without its transaction.
+    13,
   ],
   main: [
     // A main that crashed the writer when it was opened kept its node from starting.
