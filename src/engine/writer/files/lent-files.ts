@@ -64,9 +64,12 @@ export class LentFiles {
   inherit(catalog: Catalog, { term }: EntryId): void {
     const marked = new Set(markedFiles(dirname(this.#pathOf(0))));
     if (marked.size === 0) return;
-    for (const { id, name, floor, appliedIndex: index, fault } of catalog.unsynced()) {
+    for (const { id, name, floor, syncedIndex, appliedIndex: index, fault } of catalog.unsynced()) {
       const path = this.#pathOf(id);
-      if (!marked.has(path) || fault !== null || storedIndex(path) >= index) continue;
+      if (!marked.has(path) || fault !== null) continue;
+      const stored = storedIndex(path);
+      // The log cannot complete a file that has lost synced entries. The recovery quarantines it.
+      if (stored >= index || stored < syncedIndex) continue;
       marked.delete(path);
       // A power cut may have taken earlier commits too.
       const lacks = { after: floor ?? 0, last: { index, term } };
