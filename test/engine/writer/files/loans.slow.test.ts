@@ -17,7 +17,7 @@ import { writeSeed } from "../../../support/runner/random.ts";
 import { freshPath, openCore } from "../../support/engine-harness.ts";
 import {
   catchUp,
-  contentsOf,
+  contentsOf, filesOf,
   leaderWith,
   readersOf,
   recover,
@@ -265,4 +265,16 @@ test("a read of a lent file reports an index that the file has reached", () => {
   node.applyAside();
   expect(read("a")).toEqual([1, 2]);
   expect(readers.appliedIndex).toBe(long);
+});
+
+test("a lent file that has lost synced entries is quarantined, and no side writer completes it", () => {
+  const node = new TestNode("a");
+  const revert = saved(filesOf(node.path).get("a") as string);
+  node.write("a");
+  node.checkpoint();
+  run(node, LEADER, "the catalog's commit").killSide();
+  node.writer.close();
+  revert();
+  expect(() => node.restart()).toThrow('"a" was quarantined: its file is at log index');
+  expect(node.writer.loans.behind).toEqual([]);
 });
