@@ -50,6 +50,7 @@ describe("the read gate", () => {
   let demanded: number[];
   let overdue: number;
   let taken: number;
+  let complete: number;
 
   beforeEach(() => {
     clock = new Clock();
@@ -58,6 +59,7 @@ describe("the read gate", () => {
     applied = 5;
     demanded = [];
     taken = 0;
+    complete = Infinity;
     overdue = 0;
     gate = new ReadGate({
       environment: clock.environment,
@@ -77,7 +79,7 @@ describe("the read gate", () => {
         },
         revealed: 0,
         isApplyingLongWrite: false,
-        completeThrough: () => Infinity,
+        completeThrough: (database) => (database === "lent" ? complete : Infinity),
         demand: (index) => demanded.push(index),
         demandCommitted: () => {},
         recordRead: (isStale) => {
@@ -99,6 +101,18 @@ describe("the read gate", () => {
     applied = 7;
     gate.applied(7);
     expect(waiting.lagMs).not.toBeNull();
+  });
+
+  it("a read of a lent database waits for its side writer, and other reads do not", () => {
+    const lent = Object.assign(waiter(), { database: "lent" });
+    const other = Object.assign(waiter(), { database: "other" });
+    complete = 3;
+    for (const each of [lent, other]) gate.admit(read("session", { atLeast: 5 }), each);
+    expect(lent.lagMs).toBeNull();
+    expect(other.lagMs).not.toBeNull();
+    complete = Infinity;
+    gate.applied(5);
+    expect(lent.lagMs).not.toBeNull();
   });
 
   it("a stale read waits for overdue entries, but only until the next sweep", () => {

@@ -63,7 +63,7 @@ export const LOAN_MUTANTS: readonly Mutant[] = [
     effect: "a read is admitted although its database is behind",
     function: "ReadGate.#completeThrough",
     change: { begin: "return Infinity;" },
-    killedBy: [SIMULATOR],
+    killedBy: ["node/read-gate: a read of a lent database"],
   },
   {
     guards: ["P6"],
