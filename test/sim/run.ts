@@ -41,9 +41,9 @@ export interface SimOptions extends Choice {
   readonly seed: number;
   readonly fault?: InjectedFault;
   /**
-   * `model` is fast, `sqlite` uses the real executor, `databases` adds named databases and side writers, and
-   * `victim` adds one that gets broken. With `main`, it is main that gets broken. By default, the
-   * seed decides.
+   * `model` is fast, `sqlite` uses the real executor, `databases` adds named databases and side
+   * writers, and `victim` adds a database that gets broken. With `main`, it is main that gets
+   * broken. By default, the seed decides.
    */
   readonly engine?: SimEngineKind;
   /**
