@@ -75,7 +75,7 @@ hostile: build ## send hostile SQL to a cluster: ARGS="--minutes 60 --seed 1"
 interaction: install ## run a Raft interaction script: ARGS=FILE, or ARGS="--compare FILE"
 	@$(RUN) test/raft/interaction.ts $(ARGS)
 
-bench: build ## measure a cluster on this machine: METRIC=write for one figure
+bench: build ## measure a cluster on this machine: METRIC=write for one figure, METRIC=longWrites ARGS="--rows 3000000" with an option
 	@$(RUN) cluster/bench/main.ts $(if $(METRIC),--metric $(METRIC)) $(ARGS)
 
 grown: build ## migrate, import, replace nodes, back up and restore 3 GB under load: SIZE=300MB, ONLY=index,damage for some steps

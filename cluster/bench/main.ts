@@ -18,6 +18,7 @@ import { halfLoad } from "./half-load-metric.ts";
 import { http } from "./http-metric.ts";
 import { jobs } from "./jobs-metric.ts";
 import { readLocal } from "./local-metric.ts";
+import { longWrites } from "./long-writes-metric.ts";
 import { overload } from "./overload-metric.ts";
 import { printPeers } from "./peers.ts";
 import { loadAverage } from "./processes.ts";
@@ -77,6 +78,7 @@ const METRICS: { readonly [name: string]: (settings: Settings, print: Print) => 
   jobs,
   databases,
   tenants,
+  longWrites,
   shards,
 };
 

@@ -20,7 +20,7 @@ export interface Settings {
   /** Ways to lose a leader, and how often each. */
   readonly how: readonly End[];
   readonly trials: number;
-  /** Rows of the largest table of `growth`, and entries that the follower of `catchUp` misses. */
+  /** Rows of the largest table of `growth` and `longWrites`, and entries that the follower of `catchUp` misses. */
   readonly rows: number;
   readonly entries: number;
   /** The number of named databases of `databases`. */
@@ -69,10 +69,10 @@ export const USAGE = `node --import tsx cluster/bench/main.ts [--metric NAME,NAM
   --callers LIST   default 1,16,64,256
   --how LIST       ways to lose the leader, default SIGKILL,SIGSTOP,stop,cable (failover)
   --trials 10      of each way to lose the leader (failover)
-  --rows 10000000  rows of the largest table (growth); the backlog, up to a million (jobs)
+  --rows 10000000  rows of the largest table (growth, longWrites); the backlog, up to a million (jobs)
   --entries 100000 entries that the follower misses (catchUp); maximum jobs per turn (jobs)
   --mib 1024       size of the database (restart, restore, copies, shards)
-  --databases 10000 named databases (databases; at most 2000 for tenants, and 1000 for shards)
+  --databases 10000 named databases (databases; at most 2000 for tenants, 1000 for shards, and 40 for longWrites)
   --tls            encrypt all connections (not unaryWrite, overload)
   --peers DIR      directory of run.py: measures etcd and dqlite in the same hour (write, readLinearizable)
   --against DIR    another built checkout: compares reads, writes and transactions of both builds, instead of --metric
@@ -98,7 +98,7 @@ Options of --metric service:
   --clusters 3       new clusters of each system; the median of all their turns is printed
   --mib 5120         size of the large database
   --against DIR      also measures another built checkout
-  --no-postgres      leaves out PostgreSQL
+  --no-postgres      leaves out PostgreSQL; also for tenants and longWrites
   --json FILE        also writes the results to a file
   --record           updates docs/benchmark.json, the chart and the tables in the documentation; also for tenants`;
 

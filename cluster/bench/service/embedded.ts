@@ -11,7 +11,7 @@ export async function embed(
   root: string,
   cluster: TestCluster,
   role: EmbeddedRole,
-  procedures: string,
+  procedures?: string,
 ): Promise<EmbeddedNode> {
   const { openNode }: typeof import("../../../src/embedded/index.ts") = await import(
     join(root, "dist/embedded/index.js")
