@@ -1,4 +1,4 @@
-/** The steady load of `make grown`: about 35 writes and 35 reads per second. */
+/** The steady load of `make grown` on one database: about 35 writes and 35 reads per second. */
 
 import { AssertionError, deepStrictEqual } from "node:assert";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -9,6 +9,8 @@ import type { Query, Shop } from "./shop.ts";
 const PAUSE_MS = 50;
 /** A scan of all visits can miss its deadline while the disk is deleting a copy of the database. */
 const CHECK_ROWS = 10_000;
+
+export const OTHER = "other";
 
 export interface LoadFigures {
   /** The longest times without a success, so that a wait includes the attempts that failed. */
@@ -22,6 +24,19 @@ export function queryOf(db: Database): Query {
   return (sql) => db.prepare(sql).raw().all();
 }
 
+/**
+ * Creates another customer's database, which has only visits, and starts a load on it.
+ * @param replicated waits until all nodes have the table, which a stale read needs
+ */
+export async function loadOther(db: Database, replicated: () => Promise<void>): Promise<Load> {
+  await db.databases.create(OTHER);
+  const other = db.database(OTHER);
+  await other.exec("CREATE TABLE visit (id INTEGER PRIMARY KEY, order_id INTEGER)");
+  await replicated();
+  const read = async (query: Query) => void (await query("SELECT max(id) FROM visit"));
+  return new Load(other, { randomOrder: () => 1, read });
+}
+
 export class Load {
   /** The ids of the visits that the cluster has acknowledged. */
   readonly acknowledged: number[] = [];
@@ -32,7 +47,7 @@ export class Load {
   #wrong: unknown = null;
   #isStopped = false;
 
-  constructor(db: Database, shop: Shop) {
+  constructor(db: Database, shop: Pick<Shop, "randomOrder" | "read">) {
     let visits = 0;
     const insert = db.prepare("INSERT INTO visit VALUES (?, ?)");
     const write = async () => {

@@ -7,10 +7,10 @@ import { mkdirSync, mkdtempSync, rmSync, statfsSync, statSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { connect } from "../../src/client/index.ts";
+import { connect, type Database } from "../../src/client/index.ts";
 import { removeDirectory } from "../../src/std/files.ts";
 import { freePorts } from "../../src/testing/free-ports.ts";
-import { Load, queryOf } from "./load.ts";
+import { Load, loadOther, OTHER, queryOf } from "./load.ts";
 import { changePlain, type PlainTime, Shop } from "./shop.ts";
 import { Site } from "./site.ts";
 import { requireData, type Scene, STEPS, type Step } from "./steps.ts";
@@ -20,7 +20,18 @@ const DISK_FACTOR = 16;
 /** It is the same for every size, because a node's memory must not grow with its databases. */
 const MEMORY_BYTES_MAX = 1e9;
 const SAMPLE_MS = 1_000;
-const COLUMNS = ["step", "took", "read wait", "write wait", "failed", "memory", "disk", "SQLite"];
+const COLUMNS = [
+  "step",
+  "took",
+  "read wait",
+  "write wait",
+  "failed",
+  "other wait",
+  "other fail",
+  "memory",
+  "disk",
+  "SQLite",
+];
 
 const print = (line: string) => process.stdout.write(`${line}\n`);
 const seconds = (ms: number) => `${(ms / 1000).toFixed(2)} s`;
@@ -61,29 +72,36 @@ async function prepare(site: Site, shop: Shop, steps: readonly Step[]) {
 
 /** Runs a step until the cluster has recovered from it, and returns the cells of its row. */
 async function measure(scene: Scene, step: Step, plain: PlainTime | undefined): Promise<string[]> {
-  const { site, load } = scene;
+  const { site, load, otherLoad } = scene;
   const samples = [site.usage()];
   const sampling = setInterval(() => samples.push(site.usage()), SAMPLE_MS).unref();
   const startMs = performance.now();
   await step.run(scene);
   await site.healthy();
   const endMs = performance.now();
-  await site.until("the load is served", () => load.isServedSince(endMs));
+  await site.until("the load is served", () =>
+    [load, otherLoad].every((each) => each.isServedSince(endMs)),
+  );
   clearInterval(sampling);
   samples.push(site.usage());
   const { readMs, writeMs, failures } = load.takeFigures();
+  const other = otherLoad.takeFigures();
+  const otherMs = Math.max(other.readMs, other.writeMs);
+  const codes = new Set([...failures, ...other.failures.map((code) => `${code} (${OTHER})`)]);
   const peak = (of: "memoryBytes" | "diskBytes") => Math.max(...samples.map((one) => one[of]));
-  const { waitMsMax = Number.POSITIVE_INFINITY } = step;
+  const { waitMsMax = Number.POSITIVE_INFINITY, otherWaitMsMax = waitMsMax } = step;
   const writeMsMax = plain ? 1.5 * plain.changeMs + plain.checkMs + 1_000 : waitMsMax;
   return [
     seconds(endMs - startMs),
     marked(seconds(readMs), readMs > waitMsMax),
     marked(seconds(writeMs), writeMs > writeMsMax),
     marked(`${failures.length}`, failures.length > 0 && step.waitMsMax !== undefined),
+    marked(seconds(otherMs), otherMs > otherWaitMsMax),
+    marked(`${other.failures.length}`, other.failures.length > 0),
     marked(megabytes(peak("memoryBytes")), peak("memoryBytes") > MEMORY_BYTES_MAX),
     megabytes(peak("diskBytes")),
     ...(plain ? [seconds(plain.changeMs), seconds(writeMsMax)] : ["", ""]),
-    failures.length > 0 ? `  ${[...new Set(failures)].join(", ")}` : "",
+    codes.size > 0 ? `  ${[...codes].join(", ")}` : "",
   ];
 }
 
@@ -97,22 +115,28 @@ async function operate(site: Site, shop: Shop, steps: [string, Step][]): Promise
   await site.healthy();
   await using db = connect({ endpoints: site.endpoints });
   await using client = connect({ endpoints: site.endpoints });
-  const scene = { site, shop, db, load: new Load(client, shop) };
+  await using otherClient = connect({ endpoints: site.endpoints });
+  const otherLoad = await loadOther(otherClient, () => site.healthy());
+  const scene = { site, shop, db, load: new Load(client, shop), otherLoad };
   try {
     row([...COLUMNS, "target"]);
     for (const [name, step] of steps) row([name, ...(await measure(scene, step, plain.get(step)))]);
   } finally {
-    await scene.load.stop();
+    await Promise.all([scene.load.stop(), otherLoad.stop()]);
   }
   await site.healthy();
   for (const address of site.endpoints) {
     await using node = connect({ endpoints: [address], discover: false, consistency: "stale" });
     await site.until("the node is current", async () => {
-      return (await node.prepare("SELECT 1").query()).index >= client.seenIndex;
+      const indexOf = async (on: Database) => (await on.prepare("SELECT 1").query()).index;
+      const isCurrent = (await indexOf(node)) >= client.seenIndex;
+      return isCurrent && (await indexOf(node.database(OTHER))) >= otherClient.seenIndex;
     });
     await requireData(scene, queryOf(node));
+    await otherLoad.requireWrites(queryOf(node.database(OTHER)));
   }
-  print(`all nodes have all ${scene.load.acknowledged.length} acknowledged writes`);
+  const writes = scene.load.acknowledged.length + otherLoad.acknowledged.length;
+  print(`all nodes have all ${writes} acknowledged writes`);
   print("memory and disk are those of the fullest node; ! marks a missed target (test/README.md)");
 }
 

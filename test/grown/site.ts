@@ -108,7 +108,11 @@ export class Site {
       index ??= (await this.admin.leader()).commitIndex;
       const { nodes, problems } = await this.admin.status();
       if (problems.length > 0) throw new Error(problems.map(({ message }) => message).join("; "));
-      const current = nodes.filter(({ status }) => (status?.appliedIndex ?? -1) >= (index ?? 0));
+      // The applied index passes a long write while a side writer is still running it.
+      const current = nodes.filter(
+        ({ status }) =>
+          (status?.appliedIndex ?? -1) >= (index ?? 0) && status?.longWrite === undefined,
+      );
       return current.length >= this.members.length;
     });
   }

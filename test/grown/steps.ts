@@ -17,6 +17,8 @@ export interface Scene {
   readonly site: Site;
   readonly shop: Shop;
   readonly load: Load;
+  /** The load on a second database. */
+  readonly otherLoad: Load;
   /** A client with default settings, other than that of the load. */
   readonly db: Database;
 }
@@ -24,6 +26,8 @@ export interface Scene {
 export interface Step {
   /** The time that no request should exceed. It follows from `change` if there is one. */
   readonly waitMsMax?: number;
+  /** The same for the second database, if it differs. */
+  readonly otherWaitMsMax?: number;
   readonly change?: SchemaChange;
   run(scene: Scene): Promise<void>;
 }
@@ -32,6 +36,8 @@ const POST_BYTES = 100 * 1024;
 /** A million customers import 200 MiB. */
 const CUSTOMERS_PER_POST = 1e6 / ((200 * 2 ** 20) / POST_BYTES);
 const SAMPLES = 100;
+/** A long write delays only its own database. */
+const LONG_WRITE = { otherWaitMsMax: 500 };
 
 const online = (run: Step["run"]): Step => ({ waitMsMax: 5_000, run });
 
@@ -39,7 +45,7 @@ export const STEPS: Record<string, Step> = {
   // The nodes begin their first base copy when they start, so this step must come first.
   archive: online(archive),
   ...Object.fromEntries(Object.entries(SCHEMA_CHANGES).map(migration)),
-  import: { run: importPosts },
+  import: { ...LONG_WRITE, run: importPosts },
   replace: online(replaceNode),
   restart: online(restartNodes),
   damage: online(damageLeader),
@@ -61,7 +67,7 @@ function migration([name, change]: [string, SchemaChange], at: number): [string,
     await site.balsa("migrate", "up", "--dir", dir, "--baseline", "none");
     deepStrictEqual(await queryOf(db)(change.proof), [[1]]);
   };
-  return [name, { change, run }];
+  return [name, { ...LONG_WRITE, change, run }];
 }
 
 async function archive({ site, db }: Scene): Promise<void> {
