@@ -37,8 +37,9 @@ export type Defer = (stop: () => Promise<unknown>) => void;
 const ROOT = join(import.meta.dirname, "../..");
 const LIMIT_MS = 600_000;
 const POLL_MS = 200;
-/** Two for each of 40 customers stay within PostgreSQL's default limit of 100. */
-const CONNECTIONS = 2;
+/** The size of a pool. The primary serves two pools for each of 41 databases. */
+const CONNECTIONS = 4;
+const MAX_CONNECTIONS = "max_connections = 400";
 
 export async function balsa(defer: Defer): Promise<System> {
   const cluster = await TestCluster.start({ directConnections: true });
@@ -81,36 +82,34 @@ export async function balsa(defer: Defer): Promise<System> {
 export async function postgres(bin: string, defer: Defer): Promise<System> {
   const scratch = scratchDirectory();
   defer(scratch.remove);
-  const { pool: admin } = await startPostgres(
-    bin,
-    join(scratch.dir, "postgres-1"),
-    datasetOfSize(1),
-  );
+  const dir = join(scratch.dir, "postgres-1");
+  const { pool: admin } = await startPostgres(bin, dir, datasetOfSize(1), MAX_CONNECTIONS);
   defer(() => admin.end());
   const primary = Number(admin.options.port);
-  const pools = new Map<string, pg.Pool>();
-  const poolOf = (port: number, database: string) => {
-    let pool = pools.get(`${port}/${database}`);
-    if (pool === undefined) {
-      const created = new pg.Pool({ ...admin.options, port, database, max: CONNECTIONS });
-      // An idle connection that fails is replaced.
-      created.on("error", () => {});
-      defer(() => created.end());
-      pools.set(`${port}/${database}`, created);
-      pool = created;
-    }
-    return pool;
+  /** Writes and reads have their own pools, so that no read queues behind a slow commit. */
+  const poolsOn = (port: number) => {
+    const pools = new Map<string, pg.Pool>();
+    defer(() => Promise.all([...pools.values()].map((pool) => pool.end())));
+    return (database: string, sql: string, ...args: number[]) => {
+      let pool = pools.get(database);
+      if (pool === undefined) {
+        pool = new pg.Pool({ ...admin.options, port, database, max: CONNECTIONS });
+        // An idle connection that fails is replaced.
+        pool.on("error", () => {});
+        pools.set(database, pool);
+      }
+      return pool.query(sql.replace("?", "$$1"), args);
+    };
   };
-  const on = (port: number) => (database: string, sql: string, arg: number) =>
-    poolOf(port, database).query(sql.replace("?", "$$1"), [arg]);
+  const write = poolsOn(primary);
   return {
     paths: {
-      primary: { write: on(primary), read: on(primary) },
-      standby: { write: on(primary), read: on(primary + 1) },
+      primary: { write, read: poolsOn(primary) },
+      standby: { write, read: poolsOn(primary + 1) },
     },
     create: (database) => admin.query(`CREATE DATABASE ${database}`),
     // The statements of one query are a transaction.
-    change: (database, { statements }) => poolOf(primary, database).query(statements.join(";")),
+    change: (database, { statements }) => write(database, statements.join(";")),
     async caughtUp() {
       const { rows } = await admin.query("SELECT pg_current_wal_flush_lsn() AS lsn");
       const sql =

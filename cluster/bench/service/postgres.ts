@@ -78,6 +78,7 @@ export async function startPostgres(
   bin: string,
   dir: string,
   data: Dataset,
+  configuration = "",
 ): Promise<Driver & { readonly pool: pg.Pool }> {
   const user = unprivilegedUser();
   mkdirSync(dir);
@@ -100,7 +101,7 @@ export async function startPostgres(
 
   const flags = ["-A", "trust", "-U", "postgres", "-E", "UTF8", "--locale=C", "--no-sync"];
   await run(join(bin, "initdb"), ["-D", "s1", ...flags], as);
-  configure("s1", `${CONFIGURATION}port = ${port}\n`);
+  configure("s1", `${CONFIGURATION}${configuration}\nport = ${port}\n`);
   await offline(
     BULK_LOAD,
     seedScript(data, "serial PRIMARY KEY"),
