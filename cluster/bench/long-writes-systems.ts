@@ -1,4 +1,4 @@
-/** Balsa and PostgreSQL for the metric `longWrites`: three nodes, and a database for each customer. */
+/** Balsa and PostgreSQL for `longWrites`: three nodes, and a database for each customer. */
 
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -78,7 +78,7 @@ export async function balsa(defer: Defer): Promise<System> {
   };
 }
 
-/** A standby cannot forward writes, so that path sends them to the primary. Its reads may be stale. */
+/** The path of the standby writes to the primary, and its reads may be stale. */
 export async function postgres(bin: string, defer: Defer): Promise<System> {
   const scratch = scratchDirectory();
   defer(scratch.remove);

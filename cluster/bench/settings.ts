@@ -20,7 +20,10 @@ export interface Settings {
   /** Ways to lose a leader, and how often each. */
   readonly how: readonly End[];
   readonly trials: number;
-  /** Rows of the largest table of `growth` and `longWrites`, and entries that the follower of `catchUp` misses. */
+  /**
+   * Rows of the largest table of `growth` and `longWrites`, and entries that the follower of
+   * `catchUp` misses.
+   */
   readonly rows: number;
   readonly entries: number;
   /** The number of named databases of `databases`. */
