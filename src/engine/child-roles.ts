@@ -3,7 +3,6 @@
  * spare starts quickly.
  */
 
-import { constants, setPriority } from "node:os";
 import { join } from "node:path";
 import { BalsaError } from "../model/errors.ts";
 import { replacedSqliteText } from "../model/settings.ts";
@@ -61,15 +60,6 @@ const NO_SEAL: Seal = {
   },
 };
 
-/** Lets the calls to other databases go first on a busy machine. */
-function lowerPriority(): void {
-  try {
-    setPriority(constants.priority.PRIORITY_BELOW_NORMAL);
-  } catch {
-    // The node already runs at a lower priority.
-  }
-}
-
 switch (given.role) {
   case "writer": {
     const seal = new FileSeal(path);
@@ -113,7 +103,6 @@ switch (given.role) {
       takeLock: () => {
         checkSameSqlite();
         fileLimits.install(given);
-        lowerPriority();
         return takeSideWriterLock(given.dir, given.lockWaitMs);
       },
       open: (applying, watch) =>

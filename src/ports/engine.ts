@@ -128,7 +128,7 @@ export interface LoanTerms {
   readonly spaceLimit?: SpaceLimit;
 }
 
-/** The lent files whose entries the writer has skipped (docs/decisions/databases.md#long-writes). */
+/** The lent files whose entries the writer has skipped. */
 export interface LoanReport {
   /** Each file had all entries up to `after`, and needs those up to `last`. */
   readonly behind: readonly {

@@ -59,7 +59,7 @@ export class ClusterView {
       return state !== null || isUp(node) || hasFailed(node) ? [state] : [];
     });
     const newest = Math.max(...states.map((state) => state?.lastIndex ?? 0));
-    const hasAll = states.every((state) => state?.appliedIndex === newest);
+    const hasAll = states.every((state) => state?.appliedIndex === newest && !state.longWrite);
     return this.leader !== null && hasAll && !this.isFetchingImage;
   }
 

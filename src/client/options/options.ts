@@ -83,9 +83,9 @@ export interface CallOptions {
   readonly totalMs?: number | undefined;
   /**
    * Lets a write run for its whole `deadlineMs`, and a transaction for its whole `totalMs`, even
-   * beyond the nodes' `--write-deadline-ms` and `--transaction-total-ms`. Other writes wait until
-   * it ends. The nodes ignore this option unless the user has the role `admin`, as everyone has
-   * without TLS. Default false.
+   * beyond the nodes' `--write-deadline-ms` and `--transaction-total-ms`. Other writes to its
+   * database wait until it ends. The nodes ignore this option unless the user has the role `admin`,
+   * as everyone has without TLS. Default false.
    *
    * @example
    * await db.exec("CREATE INDEX i ON city (name)", { longRunning: true, deadlineMs: 600_000 });

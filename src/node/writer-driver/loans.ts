@@ -143,7 +143,7 @@ export class Loans {
     return index;
   }
 
-  /** Returns the lowest index that a read of a database can report, or Infinity if it is not lent. */
+  /** Returns the lowest index that a read of a lent database can report, or else Infinity. */
   lowestIndexOf(database: string): LogIndex {
     const file = this.#behind.find(({ name }) => name === database);
     return file === undefined ? Infinity : (this.#loans.get(file.id)?.through ?? file.after);

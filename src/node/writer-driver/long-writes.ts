@@ -2,9 +2,9 @@
  * The leader's requests that run in side writers, so that they delay only their own database
  * (docs/decisions/databases.md#long-writes).
  *
- * Each job of a long write first passes through the writer, which checks its permission and sets its
- * log time. The resulting entry passes through the writer again, which gives it its place among the
- * other entries. Until then, the long write is only an open transaction.
+ * Each job of a long write first passes through the writer, which checks its permission and sets
+ * its log time. The resulting entry passes through the writer again, which gives it its place among
+ * the other entries. Until then, the long write is only an open transaction.
  */
 
 import type { Failure } from "../../model/errors.ts";

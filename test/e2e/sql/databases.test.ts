@@ -152,6 +152,7 @@ test("a vacuum returns the free space of a named database", async () => {
   // The writer returns free pages by itself, so this leaves pages that are nearly empty.
   await large.exec(`CREATE TABLE sparse AS WITH RECURSIVE c(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c WHERE i < 2000)
     SELECT zeroblob(3000) AS data FROM c; UPDATE sparse SET data = 1`);
+  await cluster.caughtUp();
   const follower = await followerOf();
   const sizeOf = async () => {
     const { nodes } = await db.status();

@@ -246,7 +246,7 @@ test("a follower serves other databases while it applies a long write, and never
   await Promise.all([busy.exec(LONG), freeze(follower.pid)]);
   await expectServed(other, follower);
   expect((await watched.next()).value?.rows).toEqual([2]);
-  await watched.return();
+  await watched.return?.();
   await busy.exec("INSERT INTO t VALUES (2)");
   expect(await values(on(follower, busy).with({ consistency: "stale" }))).toEqual([1]);
   expect(await values(on(follower, busy))).toEqual([1, ROWS, 2]);

@@ -181,7 +181,7 @@ async function beginWithFirst(
   return undefined;
 }
 
-/** Returns the path of a running node's file, once its side writer has applied the row's entries. */
+/** Returns the path of a running node's file, once a side writer has applied the row's entries. */
 async function completeFile(mainPath: string, { id, appliedIndex }: CatalogRow): Promise<string> {
   const path = databasePath(mainPath, id);
   while (readLentMarker(path) !== null && storedIndex(path) < appliedIndex)

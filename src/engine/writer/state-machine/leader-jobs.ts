@@ -343,7 +343,7 @@ function interruptedAt(mark: TransactionMark | null): ExecuteOutcome {
   return { kind: "interrupted", ...(mark !== null && { history: encodeHistory(mark) }) };
 }
 
-/** Returns the error for a further statement of a transaction that has used up its time, or null. */
+/** Returns the error for a statement of a transaction that has used up its time, or null. */
 export function transactionTimeout(
   job: ExecuteJob,
   runMs: number,

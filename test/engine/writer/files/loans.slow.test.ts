@@ -17,7 +17,8 @@ import { writeSeed } from "../../../support/runner/random.ts";
 import { freshPath, openCore } from "../../support/engine-harness.ts";
 import {
   catchUp,
-  contentsOf, filesOf,
+  contentsOf,
+  filesOf,
   leaderWith,
   readersOf,
   recover,
