@@ -508,6 +508,8 @@ export interface DatabaseSize {
 export interface Engine {
   /** See `NamedUsage.largest`. */
   readonly largest?: readonly DatabaseSize[];
+  /** See `NamedUsage.hasNamed`. */
+  readonly hasNamed?: boolean;
   /** Returns the batches that drop the uploads of `NamedUsage.abandoned`, once per report. */
   takeUploadDrops?(): Uint8Array[];
   /**

@@ -238,7 +238,8 @@ export class ModelWriter implements WriterEngine {
     return { ...facts, appliedIndex: applied.index, appliedTerm: applied.term };
   }
 
-  execute(job: ExecuteJob): ExecuteOutcome {
+  execute(given: ExecuteJob): ExecuteOutcome {
+    const job = { ...given, timeMs: Math.max(given.timeMs, this.#file.state.timeMs) };
     this.detectChange();
     // The model is a catalog. If a leader logged wrong digests for it, all followers would halt.
     if (this.#file.state.rows[0] === FOREIGN_ROW) throw new FileChanged("it has a foreign row");
@@ -425,10 +426,9 @@ export class ModelWriter implements WriterEngine {
 
   #perform(command: Command): Uint8Array {
     const { state } = this.#file;
-    const before = state.digest;
-    this.#undo.push((old) => {
-      old.digest = before;
-    });
+    const { digest: before, timeMs } = state;
+    state.timeMs = command.timeMs;
+    this.#undo.push((old) => Object.assign(old, { digest: before, timeMs }));
     const { action } = command;
     if (action.kind === "setting") {
       const { setting } = action;

@@ -130,6 +130,7 @@ export class EngineSupervisor implements Engine, Compactor {
   /** The size of all databases, which the writer reports every second. */
   #databaseBytes = 0;
   largest: readonly DatabaseSize[] = [];
+  hasNamed = false;
   #abandoned: string[] = [];
   #allowsChecksums = true;
   /** The ids of the quarantined databases, as of the writer's last report. */
@@ -341,7 +342,8 @@ export class EngineSupervisor implements Engine, Compactor {
       applying: (index, leaderMs) => events.applying?.(index, leaderMs),
       committing: () => events.committing?.(),
       spaceUsed: (bytes) => events.spaceUsed(bytes),
-      namedUsage: ({ diskBytes, largest = [], pinned, abandoned = [] }) => {
+      namedUsage: ({ diskBytes, largest = [], pinned, abandoned = [], hasNamed = false }) => {
+        this.hasNamed = hasNamed;
         this.#abandoned = [...abandoned];
         this.largest = largest;
         this.#databaseBytes = diskBytes;

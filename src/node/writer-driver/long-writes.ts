@@ -233,8 +233,9 @@ export class LongWrites {
     const { position } = long;
     if (position.kind === "none") return this.#lose(long, null);
     if (position.kind !== "running") return;
-    position.request.crashes += 1;
-    this.#lose(long, position.request.crashes > 1 ? crashed(reason) : null);
+    const { hasCrashedAside } = position.request;
+    position.request.hasCrashedAside = true;
+    this.#lose(long, hasCrashedAside ? crashed(reason) : null);
   }
 
   #lose(long: LongWrite, error: Failure | null, request = long.execution.requests.first()): void {

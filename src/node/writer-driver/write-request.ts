@@ -117,6 +117,8 @@ export class WriteRequest implements Listable {
   needsCleanWriter = false;
   /** Whether the request has turned out to be long, and runs in a side writer from now on. */
   isLong = false;
+  /** Whether a side writer has crashed while it executed the request. */
+  hasCrashedAside = false;
   /** The earlier steps of its transaction, until a side writer has them. */
   history: Uint8Array | null = null;
   /**

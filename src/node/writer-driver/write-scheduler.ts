@@ -10,6 +10,7 @@ import { databaseOfUser } from "../../model/database-tokens.ts";
 import { CATALOG, isStagingName, MAIN } from "../../model/databases.ts";
 import { type Failure, failure } from "../../model/errors.ts";
 import { batchBytes } from "../../model/write-action.ts";
+import type { Engine } from "../../ports/engine.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import { Deque } from "../../std/deque.ts";
 import { WaitingWrites } from "./waiting-writes.ts";
@@ -92,12 +93,17 @@ class DatabaseQueue {
   }
 }
 
+export interface WriteSchedulerParts {
+  engine(): Pick<Engine, "untrusted" | "hasNamed">;
+  nowMs(): number;
+  /** Whether a long request of this database can start now. */
+  hasSideWriter(database: string): boolean;
+}
+
 export class WriteScheduler {
-  /** Whether any named database has had a request. Until then, main can delay no other. */
-  isShared = false;
-  readonly #nowMs: () => number;
-  readonly #isUntrusted: (database: string) => boolean;
-  readonly #hasSideWriter: (database: string) => boolean;
+  readonly #parts: WriteSchedulerParts;
+  /** Whether a named database has had a request. The engine reports a new one only later. */
+  #hasNamedRequest = false;
   /** By database name. `sweep` removes those that are unused. */
   readonly #queues = new Map<string, DatabaseQueue>();
   readonly #catalog = new DatabaseQueue();
@@ -119,16 +125,14 @@ export class WriteScheduler {
     otherAtMs: Number.NEGATIVE_INFINITY,
   };
 
-  /** @param hasSideWriter whether a long request of this database can start now */
-  constructor(
-    nowMs: () => number,
-    isUntrusted: (database: string) => boolean,
-    hasSideWriter = (_database: string): boolean => true,
-  ) {
-    this.#hasSideWriter = hasSideWriter;
-    this.#isUntrusted = isUntrusted;
-    this.#nowMs = nowMs;
+  constructor(parts: WriteSchedulerParts) {
+    this.#parts = parts;
     this.#queues.set(CATALOG, this.#catalog);
+  }
+
+  /** Whether there are named databases. Otherwise a write can delay no other database. */
+  get isShared(): boolean {
+    return this.#hasNamedRequest || this.#parts.engine().hasNamed === true;
   }
 
   get holders(): ReadonlySet<HoldingTransaction> {
@@ -211,7 +215,7 @@ export class WriteScheduler {
   /** Queues a request. One that has had a turn already returns to its earlier position. */
   push(request: WriteRequest): void {
     const { database } = request;
-    this.isShared ||= database !== MAIN && database !== CATALOG && !isStagingName(database);
+    this.#hasNamedRequest ||= database !== MAIN && database !== CATALOG && !isStagingName(database);
     this.#noteActivity(request);
     const queue = this.#queueOf(request);
     const { lost } = queue;
@@ -256,19 +260,19 @@ export class WriteScheduler {
 
   expectReplay(lost: WriteRequest | HoldingTransaction): void {
     this.#queueOf(lost).lost = lost;
-    this.#replaysUntilMs = this.#nowMs() + REPLAY_MS;
+    this.#replaysUntilMs = this.#parts.nowMs() + REPLAY_MS;
   }
 
   #noteActivity({ database }: WriteRequest): void {
     const active = this.#active;
     if (active.database !== database) active.otherAtMs = active.atMs;
     active.database = database;
-    active.atMs = this.#nowMs();
+    active.atMs = this.#parts.nowMs();
   }
 
   /** Whether another database needs the writer. The request's own queue must not be in a list. */
   #isContended(request: WriteRequest): boolean {
-    return this.wasContended(request, this.#nowMs()) || this.hasRunnable;
+    return this.wasContended(request, this.#parts.nowMs()) || this.hasRunnable;
   }
 
   /** Whether another database has been active since this time. */
@@ -331,7 +335,8 @@ export class WriteScheduler {
   charge(request: WriteRequest, usedMs: number): void {
     const queue = this.#queueOf(request);
     const untilMs =
-      this.#nowMs() + Math.min(usedMs, YIELD_MS_MAX[this.#isTenant(request) ? "token" : "user"]);
+      this.#parts.nowMs() +
+      Math.min(usedMs, YIELD_MS_MAX[this.#isTenant(request) ? "token" : "user"]);
     queue.yieldsUntilMs = Math.max(queue.yieldsUntilMs, untilMs);
   }
 
@@ -341,11 +346,13 @@ export class WriteScheduler {
     if (!this.#isTenant(request) || this.#isSuspended(queue, request)) return;
     const doubledMs = 2 * (queue.suspension?.lengthMs ?? 0);
     const lengthMs = Math.min(SUSPEND_MS_MAX, Math.max(SUSPEND_MS_MIN, doubledMs));
-    queue.suspension = { untilMs: this.#nowMs() + lengthMs, lengthMs };
+    queue.suspension = { untilMs: this.#parts.nowMs() + lengthMs, lengthMs };
   }
 
   #isSuspended({ suspension }: DatabaseQueue, request: WriteRequest): boolean {
-    return suspension !== null && this.#isTenant(request) && this.#nowMs() < suspension.untilMs;
+    return (
+      suspension !== null && this.#isTenant(request) && this.#parts.nowMs() < suspension.untilMs
+    );
   }
 
   /** Call this when a COMMIT has been sent, or the writer has been replaced. */
@@ -439,11 +446,11 @@ export class WriteScheduler {
 
   #yields(queue: DatabaseQueue, request: WriteRequest): boolean {
     const { yieldsUntilMs } = queue;
-    if (request.isLong && !this.#hasSideWriter(request.database)) return true;
+    if (request.isLong && !this.#parts.hasSideWriter(request.database)) return true;
     if (this.#isBegun(queue) || request.isUrgent) return false;
     // The next sweep rejects it.
     if (this.#isSuspended(queue, request)) return true;
-    if (request.isLong || yieldsUntilMs === 0 || this.#nowMs() >= yieldsUntilMs) return false;
+    if (request.isLong || yieldsUntilMs === 0 || this.#parts.nowMs() >= yieldsUntilMs) return false;
     // Otherwise each step of an open transaction could wait for a slow write.
     return this.#holders.size > 0 || this.#isContended(request);
   }
@@ -526,6 +533,9 @@ export class WriteScheduler {
    * database.
    */
   #isTenant({ call, database, isUrgent }: WriteRequest): boolean {
-    return databaseOfUser(call.user) !== null || (!isUrgent && this.#isUntrusted(database));
+    return (
+      databaseOfUser(call.user) !== null ||
+      (!isUrgent && this.#parts.engine().untrusted?.has(database) === true)
+    );
   }
 }

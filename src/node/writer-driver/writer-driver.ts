@@ -29,7 +29,7 @@ import { WriterLeader, type WriterLeaderParts } from "./writer-leader.ts";
 import { type RunningKind, WriterProgress } from "./writer-state.ts";
 
 export interface WriterDriverParts extends WriterLeaderParts, WriterFollowerParts, LoansParts {
-  readonly engine: Pick<Engine, "openWriter" | "openSideWriter" | "untrusted" | "readCommitTime">;
+  readonly engine: WriterLeaderParts["engine"] & Pick<Engine, "openWriter" | "openSideWriter">;
   readonly log: WriterLeaderParts["log"];
   readonly events: WriterDriverEvents;
 }

@@ -48,7 +48,7 @@ import type { WriterProgress } from "./writer-state.ts";
 
 export interface WriterLeaderParts extends ExecutionLimits {
   readonly log: Log;
-  readonly engine: Pick<Engine, "untrusted" | "readCommitTime">;
+  readonly engine: Pick<Engine, "untrusted" | "hasNamed" | "readCommitTime">;
   readonly environment: Environment;
   readonly logger: Logger;
   /** Receives the outcome of each executed request. */
@@ -91,11 +91,11 @@ const TOO_MUCH_MEMORY = "a write used too much memory";
 export class WriterLeader {
   /** Requests that were sent to the writer process and have no outcome yet, in order. */
   readonly executing = new Deque<WriteRequest>();
-  readonly #scheduler = new WriteScheduler(
-    () => this.#clock.nowMs(),
-    (database) => this.#parts.engine.untrusted?.has(database) === true,
-    (database) => this.#long.mayStart(database),
-  );
+  readonly #scheduler = new WriteScheduler({
+    engine: () => this.#parts.engine,
+    nowMs: () => this.#clock.nowMs(),
+    hasSideWriter: (database) => this.#long.mayStart(database),
+  });
   readonly rowLocks = new LockWaits({
     scheduler: this.#scheduler,
     nowMs: () => this.#clock.nowMs(),

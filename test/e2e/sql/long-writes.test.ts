@@ -202,6 +202,22 @@ test.each(["database", "rows"] as const)(
   },
 );
 
+test("a transaction in main moves although its leader has had no other database's write", async () => {
+  await follower.stop();
+  follower.start();
+  await cluster.ready();
+  await cluster.admin.transferLeadership(follower.id);
+  const result = db.transaction(async (tx) => {
+    await tx.exec("DELETE FROM t");
+    await tx.exec(LONG);
+  });
+  await freeze(follower.pid);
+  await expectServed(other, follower);
+  thaw();
+  await result;
+  expect(await values(db)).toEqual([ROWS]);
+});
+
 test("a table rebuild keeps its child rows, and a failed transaction leaves nothing", async () => {
   await busy.exec(`CREATE TABLE parent (id INTEGER PRIMARY KEY);
     CREATE TABLE child (id REFERENCES parent ON DELETE CASCADE);

@@ -33,6 +33,8 @@ export interface NamedUsage {
   readonly diskBytes: number;
   readonly memoryBytes: number;
   readonly keptWals: number;
+  /** Whether there is any file besides that of main. */
+  readonly hasNamed?: boolean;
   /**
    * The databases whose WAL has grown large since the last report, because a read blocks its
    * checkpoint.

@@ -175,6 +175,7 @@ export class FileMonitor {
       diskBytes,
       memoryBytes: databases.budget.bytes,
       keptWals: databases.kept.count,
+      hasNamed: !isSingle,
       pinned: pinned.map(([, name]) => name),
       abandoned: this.#uploads.check(this.#catalog.hidden(), performance.now()),
     };
