@@ -23,7 +23,10 @@ export interface ExecutionLimits {
 }
 
 /** How the running request affects other requests. */
-export type Contention = Pick<RunningRequest, "isMovable" | "isContended" | "blocksCommit">;
+export type Contention = Pick<
+  RunningRequest,
+  "isMovable" | "hasSideWriter" | "isContended" | "blocksCommit"
+>;
 
 export const MAY_APPLY = "The write may still be applied";
 

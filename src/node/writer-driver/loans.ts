@@ -78,8 +78,8 @@ export interface Loan {
   release(): void;
 }
 
-/** Maximum number of side writers that execute requests, and of those that apply entries. */
-export const SIDE_WRITERS_MAX = 2;
+/** Maximum number of side writers that apply entries. */
+const APPLYING_MAX = 2;
 const BATCH_BYTES_MAX = 4 * 1024 * 1024;
 /**
  * A file that gets new entries all the time would never be complete. So once a batch takes less
@@ -191,6 +191,10 @@ export class Loans {
   reported({ behind, isWaiting }: LoanReport): void {
     this.isWaiting = isWaiting;
     this.#behind = behind;
+    for (const [id, loan] of this.#loans) {
+      const isDropped = loan.last !== null && !behind.some((file) => file.id === id);
+      if (isDropped && loan.stage.kind !== "reclaiming") this.#abandon(loan);
+    }
     for (const { id, name, after, last } of behind) {
       const loan = this.#loans.get(id) ?? this.#add({ id, name, atLeast: 0 });
       if (loan.last === null) {
@@ -226,18 +230,20 @@ export class Loans {
    * @param done called once they have exited
    */
   end(done?: () => void): void {
-    const loans = [...this.#loans.values()];
-    this.#loans.clear();
     this.isWaiting = false;
-    this.#endPause();
-    for (const { stage, side, release } of loans) {
-      if (stage.kind === "backoff") stage.timer.cancel();
-      side?.kill();
-      release();
-    }
+    for (const loan of this.#loans.values()) this.#abandon(loan);
     if (done === undefined) return;
     if (this.#sides.size === 0) done();
     else this.#onNoSides = done;
+  }
+
+  #abandon(loan: Loan): void {
+    const { terms, stage, side, release } = loan;
+    this.#loans.delete(terms.id);
+    if (this.#pause?.loan === loan) this.#endPause();
+    if (stage.kind === "backoff") stage.timer.cancel();
+    side?.kill();
+    release();
   }
 
   // --- catching up -------------------------------------------------------------------------------
@@ -251,7 +257,7 @@ export class Loans {
   #advance(loan: Loan): void {
     const lacksEntries = loan.last !== null && loan.through < loan.last.index;
     if (loan.side === null && (lacksEntries || loan.needsCleanup)) {
-      if (lacksEntries && this.#applyingCount() >= SIDE_WRITERS_MAX) return;
+      if (lacksEntries && this.#applyingCount() >= APPLYING_MAX) return;
       loan.needsCleanup = false;
       this.#start(loan);
     }

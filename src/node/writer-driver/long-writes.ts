@@ -12,7 +12,7 @@ import type { StatementSample } from "../../model/statement-sample.ts";
 import type { Engine, ExecuteJob, ExecuteOutcome } from "../../ports/engine.ts";
 import { invariant } from "../../std/invariant.ts";
 import { type Contention, Execution, type ExecutionLimits, tooMuchMemory } from "./execution.ts";
-import { type Loan, type Loans, SIDE_WRITERS_MAX } from "./loans.ts";
+import type { Loan, Loans } from "./loans.ts";
 import { crashed } from "./restart-backoff.ts";
 import type { WriteRequest } from "./write-request.ts";
 import type { WriteScheduler } from "./write-scheduler.ts";
@@ -24,7 +24,7 @@ export interface LongWritesParts {
   readonly limits: ExecutionLimits;
   readonly engine: Pick<Engine, "readCommitTime">;
   readonly loans: Pick<Loans, "borrow" | "adopted" | "discard">;
-  readonly scheduler: Pick<WriteScheduler, "hold" | "holderOf" | "setFinished">;
+  readonly scheduler: Pick<WriteScheduler, "hold" | "holderOf" | "firstWaitingIn" | "setFinished">;
   nowMs(): number;
   memoryBytes(): number;
   /** Handles an outcome other than a proposal. */
@@ -60,8 +60,15 @@ interface LongWrite {
   release(): void;
 }
 
+/** Maximum number of long writes at a time. Each has a process, even while it is idle. */
+const SIDE_WRITERS_MAX = 4;
 const NONE: Position = { kind: "none" };
-const ALONE: Contention = { isMovable: false, isContended: false, blocksCommit: false };
+const ALONE: Contention = {
+  isMovable: false,
+  hasSideWriter: false,
+  isContended: false,
+  blocksCommit: false,
+};
 
 export class LongWrites {
   readonly #parts: LongWritesParts;
@@ -89,8 +96,12 @@ export class LongWrites {
   /** Returns the long write in a request's database, or else one whose side writer it needs. */
   blockerOf(whole: WriteRequest["whole"]): WriteRequest["whole"] | null {
     const own = this.in(whole.database);
-    const next = "openedAtMs" in whole ? whole.waiting.first() : whole;
-    if (own !== null || next?.isLong !== true) return own;
+    const { scheduler } = this.#parts;
+    const next =
+      scheduler.holderOf(whole.database)?.waiting.first() ??
+      scheduler.firstWaitingIn(whole.database) ??
+      whole;
+    if (own !== null || !("isLong" in next && next.isLong)) return own;
     return this.#all.values().next().value?.whole ?? null;
   }
 

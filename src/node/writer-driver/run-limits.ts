@@ -42,6 +42,8 @@ export const SETTING_WAIT_MS = 2_000;
  * than after `LONG_WRITE_MS`.
  */
 const CONTENDED_MS = 150;
+/** It gets longer if it would then have to wait for the end of another long write. */
+const NO_SIDE_WRITER_MS = 400;
 
 /** Everything that the decision depends on. */
 export interface RunningRequest {
@@ -59,6 +61,8 @@ export interface RunningRequest {
   readonly isUntrusted: boolean | undefined;
   /** Whether a side writer could take it, and the cluster has other databases. */
   readonly isMovable: boolean;
+  /** Whether that side writer could start now. */
+  readonly hasSideWriter: boolean;
   /** Whether another database needs the writer. */
   readonly isContended: boolean;
   /**
@@ -80,7 +84,8 @@ export function reasonToStop(request: RunningRequest): StopReason | null {
   }
   if (!isSlow || request.isImporting) return null;
   const { isMovable: moves, blocksCommit } = request;
-  const afterMs = moves && (request.isContended || blocksCommit) ? CONTENDED_MS : LONG_WRITE_MS;
+  const contendedMs = request.hasSideWriter ? CONTENDED_MS : NO_SIDE_WRITER_MS;
+  const afterMs = moves && (request.isContended || blocksCommit) ? contendedMs : LONG_WRITE_MS;
   // Waiting for a write with a short limit costs less than running it twice.
   if (ranMs < afterMs || (ownLimit?.limitMs ?? Infinity) <= 2 * afterMs) return null;
   return moves || blocksCommit ? { cause: "long_write", moves } : null;

@@ -704,6 +704,7 @@ export class WriterLeader {
   #decideStop(head: WriteRequest, writer: Writer, nowMs: number): void {
     const why = this.#execution.check(writer, nowMs, {
       isMovable: writer.lend !== undefined && this.#isMovable(head),
+      hasSideWriter: this.#long.mayStart(head.database),
       isContended: this.#scheduler.wasContended(head, this.#execution.headSinceMs),
       blocksCommit: this.#lastWritten > this.#progress.committing && head.transaction === null,
     });

@@ -314,12 +314,38 @@ test("a new leader serves other databases at once, and the busy one when it has 
   expect(await values(busy)).toEqual([ROWS, ROWS + 1]);
 });
 
-test("a database is dropped on a follower that is still applying its long write", async () => {
+test("a follower gives up the long write of a database that is dropped", async () => {
   await Promise.all([busy.exec(LONG), freeze(follower.pid)]);
   await db.databases.drop(busy.databaseName);
   await created(busy.databaseName);
-  thaw();
+  await cluster.admin.transferLeadership(follower.id);
+  await expectServed(other, follower);
   expect(await values(on(follower, busy))).toEqual([]);
+  await expect.poll(() => sideWritersOf(follower.pid)).toEqual([]);
+});
+
+test("a write that finds all side writers taken waits, and names one of their writes", async () => {
+  const stop = new AbortController();
+  const ended: Promise<unknown>[] = [];
+  for (let count = 1; count <= 4; count += 1) {
+    const each = await created(`taken${count}`);
+    ended.push(each.exec(ENDLESS, { signal: stop.signal }).catch(() => {}));
+    await expect.poll(() => sideWritersOf(leader.pid)).toHaveLength(count);
+    for (const pid of sideWritersOf(leader.pid)) process.kill(pid, "SIGSTOP");
+  }
+  frozen.push(...sideWritersOf(leader.pid));
+  const fifth = busy.exec(LONG);
+  await expectServed(other, leader);
+  await expect
+    .poll(() => clientRequests(cluster))
+    .toContainEqual(
+      expect.objectContaining({ database: busy.databaseName, blockedBy: expect.any(String) }),
+    );
+  expect(sideWritersOf(leader.pid)).toHaveLength(4);
+  thaw();
+  stop.abort();
+  await Promise.all([fifth, ...ended]);
+  expect(await values(busy)).toEqual([ROWS]);
 });
 
 test.each([

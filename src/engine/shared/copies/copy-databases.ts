@@ -8,6 +8,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { crc32 } from "node:zlib";
 import type Database from "better-sqlite3";
 import { noSuchDatabase } from "../../../model/databases.ts";
+import { BalsaError } from "../../../model/errors.ts";
 import { databaseDamaged } from "../../../model/quarantine.ts";
 import type { PackEnd, SnapshotManifest } from "../../../ports/snapshot.ts";
 import type { Configuration, EntryId } from "../../../raft/entry.ts";
@@ -181,11 +182,19 @@ async function beginWithFirst(
   return undefined;
 }
 
-/** Returns the path of a running node's file, once a side writer has applied the row's entries. */
-async function completeFile(mainPath: string, { id, appliedIndex }: CatalogRow): Promise<string> {
-  const path = databasePath(mainPath, id);
-  while (readLentMarker(path) !== null && storedIndex(path) < appliedIndex)
+/**
+ * Returns the path of a running node's file, once a side writer has applied the row's entries.
+ * @throws BalsaError UNAVAILABLE if it never will, so that the row is outdated
+ */
+async function completeFile(mainPath: string, row: CatalogRow): Promise<string> {
+  const path = databasePath(mainPath, row.id);
+  for (let isLent = readLentMarker(path) !== null; isLent; ) {
+    isLent = readLentMarker(path) !== null;
+    if (storedIndex(path) >= row.appliedIndex) break;
+    const message = `database "${row.name}" was dropped, replaced or quarantined during its copy; try again`;
+    if (!isLent) throw new BalsaError("UNAVAILABLE", message);
     await sleep(LOAN_POLL_MS);
+  }
   return path;
 }
 

@@ -117,6 +117,11 @@ export class LentFiles {
     return !hasNewEntry && (lacks === null || storedIndex(this.#pathOf(id)) >= lacks.last.index);
   }
 
+  /** Ends the loans of dropped and replaced files. The node then kills their side writers. */
+  removeUnlisted(catalog: Catalog): void {
+    for (const id of this.ids) if (catalog.byId(id) === undefined) this.remove(id);
+  }
+
   remove(id: number): void {
     unmarkLent(this.#pathOf(id));
     this.#files.delete(id);

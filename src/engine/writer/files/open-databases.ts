@@ -345,7 +345,7 @@ export class OpenDatabases {
 
   /** See `Writer.reclaim`. */
   reclaim(id: number): void {
-    if (!this.lent.isComplete(id)) return;
+    if (!this.lent.has(id) || !this.lent.isComplete(id)) return;
     this.lent.remove(id);
     this.stamp(id);
     this.openMain();

@@ -458,8 +458,10 @@ export class StateMachine {
     if (difference !== null) return difference;
     if (command.untrusted === true) this.#files.distrust(command.database);
     this.#timeMs = Math.max(this.#timeMs, commitTimeOf(command));
+    // The commit ends the loan of a database that this entry has dropped or replaced.
+    const mayEndLoan = action.kind === "catalog" && this.#lent.size > 0;
     const endsTransaction =
-      command.writeOptions?.foreignKeys === false || this.#files.changes.isPublishing;
+      command.writeOptions?.foreignKeys === false || this.#files.changes.isPublishing || mayEndLoan;
     if (endsTransaction) this.#commit({ index, term });
     return null;
   }
@@ -475,13 +477,11 @@ export class StateMachine {
     databases.lend(id);
   }
 
-  /** Whether an entry judges, drops, replaces or moves a database whose file is lent. */
+  /** Whether an entry judges a database whose file is lent, or gives it to another shard. */
   #needsLentFile({ action, database = CATALOG_ID }: Command): boolean {
     if (action.kind === "verdict") return this.#lent.has(database);
     const change = action.kind === "catalog" ? action.change : undefined;
-    return (
-      change !== undefined && change.verb !== "limit" && this.#lent.idOf(change.name) !== undefined
-    );
+    return change?.move?.step === "release" && this.#lent.idOf(change.name) !== undefined;
   }
 
   /**

@@ -60,6 +60,7 @@ export class WriterFiles {
   readonly changes: CatalogChanges;
   readonly ownership: Ownership;
   readonly reinstatement: Reinstatement;
+  readonly #list: Catalog;
   readonly #remover = new FileRemover();
   readonly #options: StateMachineOptions;
   readonly #parts: WriterFilesParts;
@@ -77,6 +78,7 @@ export class WriterFiles {
     const { lastIndexAtStart, trace, lent } = parts;
     const { tokens } = this.catalog;
     const [catalog, moves] = [new Catalog(database), new MoveTable(database)];
+    this.#list = catalog;
     const dir = databasesDirectory(mainPath);
     const begin = () => this.catalog.begin();
     const connect = (path: string, id: number) => this.#connect(path, id);
@@ -144,6 +146,7 @@ export class WriterFiles {
     this.commits.commit(last, catalog.applied.index);
     catalog.timeMs = timeMs;
     catalog.commit(last);
+    if (databases.lent.size > 0) databases.lent.removeUnlisted(this.#list);
     if (this.changes.isPublishing) this.changes.removeImages(last.index);
     if (this.#committedMainId === databases.mainId) return;
     this.#committedMainId = databases.mainId;
@@ -154,7 +157,7 @@ export class WriterFiles {
   /** Continues the loans of an earlier writer. Call it before any database is opened. */
   inheritLoans(): void {
     const { catalog, databases } = this;
-    databases.lent.inherit(new Catalog(catalog.connection.database), catalog.applied);
+    databases.lent.inherit(this.#list, catalog.applied);
     for (const id of databases.lent.ids)
       if (databases.quarantines.has(id)) databases.lent.remove(id);
       else databases.discard(id);
