@@ -341,10 +341,10 @@ class Simulation {
     const isServing = ({ life }: Host) => life?.node.status().unavailableReason === undefined;
     this.#until(CONVERGENCE_MS, () => this.#isQuiet() && this.#members().every(isServing));
     demand(this.#isQuiet(), "convergence", () => JSON.stringify(this.#indexes()));
-    const isReturned = () => this.#members().every(({ life }) => life?.engine.hasLoans !== true);
-    const isSettled = () => isReturned() && this.#isQuiet() && this.#members().every(isServing);
+    const isSettled = () =>
+      this.#isReturned() && this.#isQuiet() && this.#members().every(isServing);
     this.#until(CONVERGENCE_MS, isSettled);
-    demand(isReturned(), "every loan ends", () => JSON.stringify(this.#indexes()));
+    demand(this.#isReturned(), "every loan ends", () => JSON.stringify(this.#indexes()));
     this.#compareDatabases();
   }
 
@@ -388,7 +388,7 @@ class Simulation {
     victim.stop();
     // A difference that the last write has revealed needs time too.
     this.#until(2_000, () => false);
-    this.#until(HEALING_MS, () => isInService() && this.#isQuiet());
+    this.#until(HEALING_MS, () => isInService() && this.#isQuiet() && this.#isReturned());
     demand(isHealed(), mustHeal ? "one bad copy is repaired" : "a replaced main serves", () =>
       JSON.stringify(world.running.map(({ node }) => node.problems())),
     );
@@ -483,6 +483,11 @@ class Simulation {
    * Returns whether no client is waiting, no change is pending, and all members have applied the
    * same last entry.
    */
+  /** Whether all loans have ended, so that the files have every applied entry. */
+  #isReturned(): boolean {
+    return this.#members().every(({ life }) => life?.engine.hasLoans !== true);
+  }
+
   #isQuiet(): boolean {
     if (this.#clients.some((client) => client.busy)) return false;
     const { outgoing, records } = this.#world.referee.configurations.last.configuration;
