@@ -16,9 +16,10 @@ import {
 } from "../client/options/options.ts";
 import { UNPUBLISHED } from "../client/tracking/diagnostics.ts";
 import { enclosingGuard } from "../client/tracking/transaction-scope.ts";
-import { ALL_DATABASES, databaseNameOf, isDatabaseName } from "../model/databases.ts";
+import { ALL_DATABASES, CATALOG, databaseNameOf, isDatabaseName } from "../model/databases.ts";
 import { BalsaError, toFailure } from "../model/errors.ts";
 import { performance, sleep } from "../std/timers.ts";
+import { isCatalogChange } from "../wire/catalog-codec.ts";
 import type { GateClient } from "./gate-client.ts";
 import type { LocalReads } from "./local-reads.ts";
 import type { LocalSnapshots } from "./local-snapshots.ts";
@@ -70,9 +71,10 @@ export class Replica implements LocalNode {
 
   /**
    * Waits until all previously acknowledged writes are applied locally.
+   * @param database the one whose long write is waited for, if not all
    * @throws the errors of a linearizable read
    */
-  async barrier(limits: Limits): Promise<void> {
+  async barrier(limits: Limits, database = ALL_DATABASES): Promise<void> {
     const { deadlineMs = DEADLINE_MS } = limits;
     const end = performance.now() + deadlineMs;
     const probe = this.#own.prepare("SELECT 1").with({ ...limits, consistency: "linearizable" });
@@ -80,7 +82,7 @@ export class Replica implements LocalNode {
     for (let leftMs = deadlineMs; leftMs > 0; leftMs = Math.ceil(end - performance.now())) {
       const { node, index } = await probe.with({ deadlineMs: leftMs }).query();
       // A follower that is applying a long write forwards reads to the leader.
-      const known = await this.#gate.reach(index, ALL_DATABASES, Math.min(leftMs, WAIT_MS_MIN));
+      const known = await this.#gate.reach(index, database, Math.min(leftMs, WAIT_MS_MIN));
       if (node === this.#id && known !== null) return this.#snapshots.refresh();
     }
     throw new BalsaError(
@@ -170,7 +172,8 @@ class EmbeddedClient extends Client {
     return super.write(batch, options, kind).then(async (response) => {
       // The index is from another cluster if the database has moved.
       const index = Math.min(response.index, this.seenIndex);
-      await this.local.waitForIndex(index, end - performance.now(), databaseNameOf(options));
+      const database = isCatalogChange(batch) ? CATALOG : databaseNameOf(options);
+      await this.local.waitForIndex(index, end - performance.now(), database);
       return response;
     });
   }
@@ -191,7 +194,7 @@ class EmbeddedDatabase extends Database {
   override async ready(options: CallOptions = {}): Promise<void> {
     while (options?.deadlineMs === undefined && !this.#replica.isHalted) {
       try {
-        return await this.#replica.barrier(options);
+        return await this.#replica.barrier(options, this.databaseName);
       } catch (error) {
         if (!(error instanceof BalsaError) || error.code !== "DEADLINE_EXCEEDED") throw error;
       }

@@ -20,7 +20,7 @@ test.each<[string, Partial<RunningRequest>, number, boolean]>([
   ["no other database is active", {}, 500, true],
   ["another database is active", { isContended: true }, 150, true],
   ["reads wait for earlier writes", { blocksCommit: true }, 150, true],
-  ["all side writers are taken", { isContended: true, hasSideWriter: false }, 400, true],
+  ["all side writers are taken", { isContended: true, hasSideWriter: false }, 300, true],
   ["it cannot move, and reads wait for it", { isMovable: false, blocksCommit: true }, 500, false],
 ])("a slow write is interrupted in time if %s", (_when, state, ranMs, moves) => {
   expect(reasonToStop({ ...SHARED, ...state, ranMs: ranMs - 1 })).toBeNull();

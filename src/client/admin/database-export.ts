@@ -56,8 +56,8 @@ type TakePiece = (
 
 /**
  * Chooses the node to copy from. Without an id, it prefers the most up-to-date follower, to keep
- * load off the leader. It avoids nodes that have quarantined the database. If all have, it takes
- * the leader, whose file usually has the most writes.
+ * load off the leader. It avoids followers that have quarantined the database or are applying a
+ * long write, and then takes the leader, whose file usually has the most writes.
  */
 export function chooseSource(nodes: readonly EndpointStatus[], id?: number, database = MAIN) {
   const serving = nodes.flatMap(({ status }) =>
@@ -67,7 +67,7 @@ export function chooseSource(nodes: readonly EndpointStatus[], id?: number, data
   const isOut = ({ code, message }: Problem) =>
     /^DATABASE_(REPAIRING|BROKEN)$/.test(code) && message.startsWith(`database "${database}"`);
   const followers = serving.filter(
-    ({ role, problems }) => role === "follower" && !problems.some(isOut),
+    ({ role, problems, longWrite }) => role === "follower" && !longWrite && !problems.some(isOut),
   );
   followers.sort((a, b) => b.appliedIndex - a.appliedIndex);
   return (

@@ -7,6 +7,7 @@ import { CATALOG, databaseNameOf, MAIN } from "../../model/databases.ts";
 import { overloaded } from "../../model/overload.ts";
 import { isStep, TURN_MS } from "../../model/write-action.ts";
 import type { ExecuteJob, ExecuteOutcome } from "../../ports/engine.ts";
+import { textOf } from "../../wire/statement-text.ts";
 
 /**
  * The limit for all databases together. A replacement writer must redo this work, and reads have to
@@ -27,6 +28,11 @@ export class DatabaseTurns {
    * included it.
    */
   readonly #heldMs = new Map<string, number>();
+  /**
+   * The SQL of a job that has been interrupted since the last COMMIT. If many databases get the
+   * same long write at once, each would otherwise have its try before any other job.
+   */
+  #interrupted: { readonly database: string; readonly sql: string | null } | null = null;
   readonly #databasesMax: number;
 
   /**
@@ -43,6 +49,10 @@ export class DatabaseTurns {
    */
   refusal(job: ExecuteJob, heldCount = 0): ExecuteOutcome | null {
     const [database, { kind }] = [databaseNameOf(job), job.action];
+    if (this.#interrupted !== null && this.#mayBeLongToo(job)) {
+      this.#usedMs.set(database, WAITING);
+      return { kind: "needsCommit" };
+    }
     if (kind === "setting" || isStep(job.action)) return null;
     if (this.#usedMs.size >= this.#databasesMax && !this.#usedMs.has(database))
       return { kind: "needsCommit" };
@@ -62,9 +72,18 @@ export class DatabaseTurns {
       : null;
   }
 
+  #mayBeLongToo(job: ExecuteJob): boolean {
+    const { database, sql = null } = this.#interrupted ?? {};
+    const own = databaseNameOf(job);
+    // The node may have sent further steps of a transaction in main, which must not overtake it.
+    if (sql === null || own === database || (own === MAIN && isStep(job.action))) return false;
+    return sqlOf(job) === sql;
+  }
+
   record(job: ExecuteJob, outcome: ExecuteOutcome, tookMs: number): void {
     const [database, { kind }] = [databaseNameOf(job), job.action];
     this.#totalMs += tookMs;
+    if (outcome.kind === "interrupted") this.#interrupted = { database, sql: sqlOf(job) };
     let usedMs = tookMs;
     if (isStep(job.action) || kind === "begin") {
       usedMs += this.#heldMs.get(database) ?? 0;
@@ -83,5 +102,10 @@ export class DatabaseTurns {
   committed(): void {
     this.#totalMs = 0;
     this.#usedMs.clear();
+    this.#interrupted = null;
   }
+}
+
+function sqlOf({ action }: ExecuteJob): string | null {
+  return "batch" in action ? textOf({ kind: "batch", bytes: action.batch }) : null;
 }

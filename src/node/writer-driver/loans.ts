@@ -60,7 +60,7 @@ type Stage =
   | { readonly kind: "backoff"; readonly timer: Timer };
 
 export interface Loan {
-  readonly terms: LoanTerms;
+  terms: LoanTerms;
   stage: Stage;
   side: Writer | null;
   /** The last entry that the writer has skipped, or null if the file lacks none. */
@@ -197,6 +197,11 @@ export class Loans {
     }
     for (const { id, name, after, last } of behind) {
       const loan = this.#loans.get(id) ?? this.#add({ id, name, atLeast: 0 });
+      if (loan.terms.name !== name) {
+        loan.release();
+        loan.terms = { ...loan.terms, name };
+        loan.release = this.#driver.hold(name);
+      }
       if (loan.last === null) {
         loan.through = loan.sent = after;
         loan.long = { index: after + 1, leaderMs: 0, sinceMs: this.#nowMs() };

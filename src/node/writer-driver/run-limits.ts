@@ -43,7 +43,7 @@ export const SETTING_WAIT_MS = 2_000;
  */
 const CONTENDED_MS = 150;
 /** It gets longer if it would then have to wait for the end of another long write. */
-const NO_SIDE_WRITER_MS = 400;
+const NO_SIDE_WRITER_MS = 300;
 
 /** Everything that the decision depends on. */
 export interface RunningRequest {

@@ -76,16 +76,27 @@ export async function serveExport(
 }
 
 /**
- * Returns a log index that has been applied to the database file and covers every write
- * acknowledged so far.
+ * Returns a log index that this node has applied, and that covers every write acknowledged so far.
+ * It does not wait for a side writer, because a copy does that without a time limit.
+ * @param database must exist and be in service
  */
-export function currentIndex(
+export async function currentIndex(
   node: Pick<NodeService, "query">,
   timeoutMs = READ_MS_MAX,
   database = CATALOG,
 ): Promise<number> {
-  const read = { consistency: "linearizable", atLeast: 0, maxStalenessMs: 0 } as const;
-  // A query on a database also fails if that database is missing or out of service.
+  const index = await readIndex(node, timeoutMs, CATALOG);
+  if (database !== CATALOG) await readIndex(node, timeoutMs, database);
+  return index;
+}
+
+function readIndex(
+  node: Pick<NodeService, "query">,
+  timeoutMs: number,
+  database: string,
+): Promise<number> {
+  const consistency = database === CATALOG ? "linearizable" : "stale";
+  const read = { consistency, atLeast: 0, maxStalenessMs: 0 } as const;
   const query =
     database === CATALOG
       ? { statement: NO_BYTES, catalog: { subject: "index" } as const }

@@ -144,6 +144,7 @@ test("an embedded follower reads its own writes while it applies another databas
     await freeze(process.pid);
     await node.db.database(other.databaseName).exec("INSERT INTO t VALUES (1)");
     expect([local(other), local(busy)]).toEqual([[1], []]);
+    await node.db.ready();
     await expect(node.barrier({ deadlineMs: 1_000 })).rejects.toMatchObject({
       code: "DEADLINE_EXCEEDED",
     });
@@ -282,20 +283,22 @@ test("a follower's file catches up although its database is written all the time
   await expectServed(busy, follower);
 });
 
-test("an export from a follower waits for its side writer", async () => {
+test("an export avoids a follower that applies a long write, or else waits for it", async () => {
   const dir = mkdtempSync(join(tmpdir(), "balsa-long-"));
   onTestFinished(() => rmSync(dir, { recursive: true }));
-  await Promise.all([busy.exec(LONG), freeze(follower.pid)]);
-  await cluster.admin.transferLeadership(follower.id);
-  const path = join(dir, "busy.db");
-  const where = ["--database", busy.databaseName, "--endpoints", follower.endpoint];
-  const exported = balsa("export", path, ...where);
-  await expectServed(other, follower);
+  const followers = cluster.nodes.filter((node) => node !== leader);
+  await Promise.all([busy.exec(LONG), ...followers.map(({ pid }) => freeze(pid))]);
+  const exported = async (name: string, ...flags: string[]) => {
+    const where = ["--database", busy.databaseName, "--endpoints", cluster.endpoints.join()];
+    expect(await balsa("export", join(dir, name), ...where, ...flags)).toMatchObject({ code: 0 });
+    const file = new Sqlite(join(dir, name));
+    onTestFinished(() => void file.close());
+    return file.prepare("SELECT n FROM t").pluck().all();
+  };
+  const waiting = exported("follower.db", "--node", `${follower.id}`);
+  expect(await exported("any.db")).toEqual([ROWS]);
   thaw();
-  expect(await exported).toMatchObject({ code: 0 });
-  const file = new Sqlite(path);
-  expect(file.prepare("SELECT n FROM t").pluck().all()).toEqual([ROWS]);
-  file.close();
+  expect(await waiting).toEqual([ROWS]);
 });
 
 test("a new leader serves other databases at once, and the busy one when it has caught up", async () => {

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import { DatabaseTurns } from "../../../src/engine/writer/turns.ts";
 import type { ExecuteJob, ExecuteOutcome } from "../../../src/ports/engine.ts";
+import { encodeScript } from "../../../src/wire/statement-codec.ts";
 
 const ANSWER = { kind: "answer" } as ExecuteOutcome;
 const job = (kind: string, database = "a") =>
@@ -37,4 +38,19 @@ test("transactions and uncommitted writes cannot keep more databases open than t
   expect(refusals(turns)).toEqual([undefined, "needsCommit"]);
   turns.committed();
   expect(refusals(turns)).toEqual([undefined, undefined]);
+});
+
+test("after an interrupt, the same statement in other databases waits for the commit, and others run", () => {
+  const turns = new DatabaseTurns();
+  const sending = (sql: string, database: string, kind = "batch") =>
+    ({ ...job(kind, database), action: { kind, batch: encodeScript(sql) } }) as ExecuteJob;
+  const refusalOf = (...given: Parameters<typeof sending>) =>
+    turns.refusal(sending(...given))?.kind;
+  turns.record(sending("UPDATE t SET n = 1", "a"), { kind: "interrupted" }, 150);
+  expect(refusalOf("UPDATE t SET n = 2", "b")).toBe("needsCommit");
+  expect(refusalOf("DELETE FROM t", "b")).toBe("needsCommit");
+  expect(refusalOf("UPDATE t SET n = 3", "c", "run")).toBe("needsCommit");
+  expect(refusalOf("DELETE FROM t", "d")).toBeUndefined();
+  turns.committed();
+  expect(refusalOf("UPDATE t SET n = 2", "b")).toBeUndefined();
 });

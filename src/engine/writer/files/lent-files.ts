@@ -14,7 +14,7 @@ import { type Catalog, databasePath } from "../../shared/tables/catalog.ts";
 import { storedIndex } from "../../shared/tables/meta-table.ts";
 
 interface LentFile {
-  readonly name: string;
+  name: string;
   /** The entries that the catalog has passed, or null if there are none. */
   lacks: { readonly after: LogIndex; readonly last: EntryId } | null;
   /** Whether the catalog's next commit passes another entry. */
@@ -82,6 +82,14 @@ export class LentFiles {
   /** The file must be closed, and have all of its entries so far. */
   add(id: number, name: string): void {
     this.#files.set(id, { name, lacks: null, hasNewEntry: false });
+  }
+
+  /** Call this when a database is renamed, as in a move to another shard. */
+  rename(name: string, to: string): void {
+    const file = this.#files.get(this.idOf(name) ?? 0);
+    if (file === undefined) return;
+    file.name = to;
+    this.#report = null;
   }
 
   /** Leaves an entry to the side writer. */

@@ -306,6 +306,7 @@ export class OpenDatabases {
    */
   rename(name: string, to: string): void {
     this.#parts.catalog.rename(name, to);
+    this.lent.rename(name, to);
     for (const each of [name, to]) this.written.add(each);
     this.quarantines.update(this.#parts.catalog.byName(to)?.id ?? 0, { name: to });
     const open = this.#openByName.get(name);

@@ -421,7 +421,7 @@ export class StateMachine {
 
   /**
    * Applies the entry that follows `before`. Returns null if it had the same effects as on the
-   * leader, and "waiting" if it needs a file that is lent.
+   * leader, and "waiting" if it is a verdict on a file that is lent.
    */
   #applyEntry(entry: WholeEntry, before: EntryId): Difference | "waiting" | null {
     const { catalog, databases, reinstatement } = this.#files;
@@ -434,9 +434,9 @@ export class StateMachine {
     const { index, term } = entry;
     const { action } = command;
     if (action.kind === "content" || action.kind === "part") return null;
-    if (this.#lent.size > 0 && this.#needsLentFile(command)) return "waiting";
     if (action.kind === "verdict") {
       if (command.database !== undefined) {
+        if (this.#lent.has(command.database)) return "waiting";
         reinstatement.applyVerdict(command.database, { ...action.verdict, at: index });
         return null;
       }
@@ -475,13 +475,6 @@ export class StateMachine {
     if (index <= (databases.byId(id)?.applied.index ?? index)) return;
     this.#commit(before);
     databases.lend(id);
-  }
-
-  /** Whether an entry judges a database whose file is lent, or gives it to another shard. */
-  #needsLentFile({ action, database = CATALOG_ID }: Command): boolean {
-    if (action.kind === "verdict") return this.#lent.has(database);
-    const change = action.kind === "catalog" ? action.change : undefined;
-    return change?.move?.step === "release" && this.#lent.idOf(change.name) !== undefined;
   }
 
   /**
