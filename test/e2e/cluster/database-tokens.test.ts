@@ -330,13 +330,13 @@ test("a user's token can list and read all databases, but a database's token can
 });
 
 test("a write that times out behind another user learns nothing about it", async () => {
-  const own = clientOf(tokens.acme, "acme");
-  await own.exec("DELETE FROM t");
+  const own = clientOf(await tenant("waiting"), "waiting");
+  onTestFinished(() => db.databases.drop("waiting"));
   const stop = new AbortController();
   const holding = db
-    .database("acme")
+    .database("waiting")
     .with({ signal: stop.signal })
-    .transaction((tx) => tx.exec(`UPDATE t SET n = (${ENDLESS})`))
+    .transaction((tx) => tx.exec(`INSERT INTO t ${ENDLESS}`))
     .catch(() => {});
   await expect
     .poll(() => clientRequests(cluster))
@@ -348,7 +348,7 @@ test("a write that times out behind another user learns nothing about it", async
   stop.abort();
   await holding;
   expect(error).toMatchObject({ code: "DEADLINE_EXCEEDED" });
-  expect(JSON.stringify([error.message, error.facts])).not.toMatch(/UPDATE|admin|blockedBy/);
+  expect(JSON.stringify([error.message, error.facts])).not.toMatch(/INSERT|admin|blockedBy/);
 });
 
 test("a token's write or transaction is stopped at its own time limit", async () => {

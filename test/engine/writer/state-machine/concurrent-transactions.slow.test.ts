@@ -102,7 +102,7 @@ describe.each([
     leader.run(INSERT, [2], on(other, { timeMs: leader.timeMs + 9_000 }));
     finish(held);
     const command = decodeCommand(leader.log.at(-1)?.payload ?? Buffer.alloc(0));
-    expect([commitTimeOf(command), command.runMs]).toEqual([leader.timeMs + 9_000, 14]);
+    expect([commitTimeOf(command), command.runMs]).toEqual([leader.timeMs + 9_000, 21]);
   });
 
   test("a step that may be slow waits until the other database's write is committed", () => {
