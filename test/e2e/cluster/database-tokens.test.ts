@@ -354,6 +354,7 @@ test("a write that times out behind another user learns nothing about it", async
 test("a token's write or transaction is stopped at its own time limit", async () => {
   const own = clientOf(tokens.acme, "acme");
   const facts = { limit: "writeMs", value: "1000" };
+  await own.exec("DELETE FROM t");
   await expect(own.exec(`INSERT INTO t ${ENDLESS}`)).rejects.toMatchObject({
     code: "DEADLINE_EXCEEDED",
     outcome: "not-applied",
