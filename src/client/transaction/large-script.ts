@@ -48,6 +48,8 @@ const TIME_MS = 3_600_000;
  */
 const SAVEPOINT = /^(?=(?:savepoint|release|rollback)\b)/i;
 const WRITE = /^(insert|update|delete|replace|with)\b/i;
+/** With the writes, the statements that let a request end with foreign keys off. */
+const USES_OFF = /^(begin|alter|drop\s+table)\b/i;
 const RENAME = /^alter\b.*\brename\s+to\b/is;
 /** The writes that `migrate` adds to a script. They change no row to which a foreign key refers. */
 const MIGRATE_WRITE =
@@ -77,7 +79,9 @@ export class LargeScript {
     this.#marks = transactionMarks(statements);
     this.#checks = skippedChecks(statements);
     this.#limits = limits;
-    this.#staysWhole = fits && (keysOf(this.#texts).isMixed || this.#texts.some(startsLegacy));
+    const { isMixed, isOffUnused } = keysOf(this.#texts);
+    // The leader refuses an unused OFF only in a request of its own.
+    this.#staysWhole = fits && (isMixed || isOffUnused || this.#texts.some(startsLegacy));
   }
 
   /**
@@ -217,11 +221,12 @@ function bytesMaxOf({ statementBytes, requestBytes }: Limits): number {
  */
 function keysOf(texts: readonly string[]) {
   const keys = new ScriptKeys();
-  let [hasOff, hasWritesWithKeys, needsOn] = [false, false, false];
+  let [hasOff, hasWritesWithKeys, needsOn, usesOff] = [false, false, false, false];
   let [unsafe, firstOff, isLegacy] = [-1, -1, false];
   for (const [at, text] of texts.entries()) {
     keys.note(controlOf(text));
     hasOff ||= keys.isOff === true;
+    usesOff = keys.isOff === true && (usesOff || WRITE.test(text) || USES_OFF.test(text));
     isLegacy = pragmaSwitchOf(text, LEGACY_ALTER) ?? isLegacy;
     if (keys.isOff === true && unsafe < 0 && isLegacy && RENAME.test(text)) unsafe = at;
     if (!WRITE.test(text)) continue;
@@ -232,7 +237,8 @@ function keysOf(texts: readonly string[]) {
     if (unsafe < 0 && mayFireAction(text)) unsafe = at;
   }
   const isMixed = hasOff && hasWritesWithKeys;
-  return { isOff: hasOff && !isMixed, isMixed, unsafe, firstOff, needsOn, forbidsOrphans: hasOff };
+  const [isOff, isOffUnused] = [hasOff && !isMixed, keys.isOff === true && !usesOff];
+  return { isOff, isOffUnused, isMixed, unsafe, firstOff, needsOn, forbidsOrphans: hasOff };
 }
 
 function mayFireAction(text: string): boolean {

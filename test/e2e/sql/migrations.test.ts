@@ -722,6 +722,15 @@ test.each([
   expect([await count("c"), await count("log")]).toEqual([1, 0]);
 });
 
+test("a script with a check may end with keys off only if it uses them", async () => {
+  await db.exec(FAMILY);
+  const unused = db.exec(`${KEYS_OFF}; PRAGMA quick_check`);
+  await expect(unused).rejects.toThrow("later writes would still cascade");
+  await db.exec(`${KEYS_OFF}; PRAGMA quick_check; ${KEYS_ON}`);
+  await db.exec(`${KEYS_OFF}; PRAGMA quick_check; REPLACE INTO p VALUES (1, 2)`);
+  expect(await count("c")).toBe(1);
+});
+
 test("a large script may insert with keys off, and then cascade with them on", async () => {
   await db.exec(FAMILY.replace(" ON CONFLICT REPLACE", ""));
   const load = `INSERT INTO p VALUES (2, 2), (3, 3); INSERT INTO c VALUES (2); ${MANY};
