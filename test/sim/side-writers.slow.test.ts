@@ -4,7 +4,7 @@ import { expect, test } from "vitest";
 import { Coverage, type Covered } from "./coverage.ts";
 import { simulate } from "./run.ts";
 
-const SEEDS = 12;
+const SEEDS = Array.from({ length: 12 }, (_each, at) => at + 1);
 const REACHED: readonly Covered[] = [
   "writes moved",
   "later steps moved",
@@ -17,12 +17,14 @@ const REACHED: readonly Covered[] = [
   "power cuts during a loan",
 ];
 
-test("side writers break no rule of the simulator", { timeout: 170_000 }, () => {
-  const coverage = new Coverage();
-  for (let seed = 1; seed <= SEEDS; seed += 1) {
-    const report = simulate({ seed, engine: "databases" });
-    expect(report.error, `seed ${seed}`).toBe("");
-    coverage.merge(report.coverage);
-  }
+const coverage = new Coverage();
+
+test.each(SEEDS)("side writers break no rule of the simulator with seed %i", (seed) => {
+  const report = simulate({ seed, engine: "databases" });
+  expect(report.error).toBe("");
+  coverage.merge(report.coverage);
+});
+
+test("these seeds reach the paths of a loan", () => {
   expect(REACHED.filter((name) => coverage.of(name) === 0)).toEqual([]);
 });
