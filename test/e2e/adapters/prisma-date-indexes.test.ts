@@ -142,7 +142,8 @@ describe("Prisma's dates", () => {
     const [added] = await find(2);
     expect(await find(400)).toEqual([added, [200]]);
     await db.exec("UPDATE Visit SET at = '2026-01-05T00:05:01Z' WHERE id = 301");
-    expect((await find(400))[1]).toEqual([200]);
+    for (const count of [10, 20, 26, 30, 40, 60, 100, 400])
+      expect((await find(count))[1]).toEqual([count / 2]);
   });
 
   test("scan only the new rows of a large column in one format", async () => {

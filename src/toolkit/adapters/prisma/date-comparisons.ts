@@ -58,6 +58,8 @@ const AFTER_KEY = words("asc desc nulls limit is having order , ) ; ");
 const COMPOUND = words("union intersect except");
 /** The words of a query whose rows are not simply those of its FROM and WHERE. */
 const REGROUPING = words("distinct all group having window");
+/** Newer versions of SQLite refuse a statement that opens 1,000 tables or subqueries. */
+const MAX_SELECTS = 300;
 
 /** The shortcuts that a rewritten statement may take. */
 export interface Shortcuts {
@@ -72,7 +74,7 @@ export class DateComparisons {
   readonly joins: (readonly DateColumn[])[] = [];
   /** The positions of the tokens that are converted, or left alone because of their formats. */
   readonly handled = new Set<number>();
-  /** False if the parameters for an index would exceed the limit. */
+  /** False if the parameters or subqueries for an index would exceed their limit. */
   #hasRoom = true;
   #isChanged = false;
   readonly #statement: DateStatement;
@@ -102,7 +104,8 @@ export class DateComparisons {
     const rendered = this.#render(0, this.#statement.length);
     const query = this.#guard?.around(rendered) ?? rendered;
     this.isGuarded ||= query !== rendered;
-    if (this.#hasRoom && query.args.length > DEFAULT_LIMITS.parameters) {
+    const added = selectsIn(query.sql) - selectsIn(this.#statement.sql);
+    if (this.#hasRoom && (query.args.length > DEFAULT_LIMITS.parameters || added > MAX_SELECTS)) {
       [this.#hasRoom, this.#guard, this.isGuarded] = [false, null, false];
       return this.rewrite();
     }
@@ -493,6 +496,10 @@ export class DateComparisons {
   #endsOperand(at: number): boolean {
     return this.#statement.tokens[at]?.kind !== "operator" || [")", ","].includes(this.#word(at));
   }
+}
+
+function selectsIn(sql: string): number {
+  return sql.split("SELECT ").length - 1;
 }
 
 function listOf(call: string, items: readonly Fragment[]): Fragment {
