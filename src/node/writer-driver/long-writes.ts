@@ -30,6 +30,8 @@ export interface LongWritesParts {
   /** Handles an outcome other than a proposal. */
   executed(request: WriteRequest, outcome: ExecuteOutcome): void;
   measured(request: WriteRequest, samples: StatementSample[]): void;
+  /** Called just before a request is stopped with an error. */
+  stopping(request: WriteRequest): void;
   /** Called for a request or an idle transaction whose work is lost. A null error means a retry. */
   lost(
     whole: WriteRequest["whole"],
@@ -250,6 +252,7 @@ export class LongWrites {
   }
 
   #lose(long: LongWrite, error: Failure | null, request = long.execution.requests.first()): void {
+    if (error !== null && request !== undefined) this.#parts.stopping(request);
     this.#discard(long);
     this.#parts.lost(long.whole, request, error);
   }

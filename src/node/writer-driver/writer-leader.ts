@@ -153,6 +153,7 @@ export class WriterLeader {
       nowMs: () => this.#clock.nowMs(),
       memoryBytes: parts.memoryBytes,
       measured: (request, samples) => this.activity.measured(request, samples, false),
+      stopping: (request) => this.activity.measureRunning(request),
       executed: (request, outcome) => {
         this.#scheduler.executed(request);
         this.#handle(

@@ -9,6 +9,7 @@ import { INVALID_SQL, normalizeSql } from "../../model/normalize-sql.ts";
 import { addSample, newSample, totalMsOf } from "../../model/statement-sample.ts";
 import type {
   FinishedRequest,
+  RequestCost,
   StatementRecorder,
   TransactionCost,
 } from "../../node/request-cost.ts";
@@ -73,7 +74,7 @@ export class StatementStatistics implements StatementRecorder {
     if (last === undefined || last.calls === 0) {
       const statement = statementOf(request, isInvalid ? 0 : statementIndex);
       if (statement === null) return;
-      last = newSample(isInvalid ? INVALID_SQL : this.#safeText(statement, unmeasuredMs), 1, 1);
+      last = newSample(isInvalid ? INVALID_SQL : this.#safeText(statement, cost), 1, 1);
       cost.executed([last]);
     }
     last.errors = 1;
@@ -81,8 +82,9 @@ export class StatementStatistics implements StatementRecorder {
   }
 
   /** Only a text that SQLite has compiled is known to contain no value. See `INVALID_SQL`. */
-  #safeText({ text, isAlone }: { text: string; isAlone: boolean }, ranMs: number): string {
-    if (ranMs < COMPILED_MS) return this.#table.has(text) ? text : NOT_EXECUTED;
+  #safeText({ text, isAlone }: { text: string; isAlone: boolean }, cost: RequestCost): string {
+    const isKnown = this.#table.has(text) || cost.samples.some((sample) => sample.text === text);
+    if (cost.unmeasuredMs < COMPILED_MS) return isKnown ? text : NOT_EXECUTED;
     return isAlone ? text : `(a stopped batch that began with) ${text}`;
   }
 

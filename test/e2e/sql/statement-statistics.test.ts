@@ -237,7 +237,7 @@ test("writes that time out count as waiting, and their text is kept only if it i
   expect(first?.blockingMs).toBeGreaterThan(0);
 });
 
-test("a slow write blocks other databases, and a burst blocks for no longer than it runs", async () => {
+test("a slow write and a burst block others for no longer than they run", async () => {
   await db.databases.create("noisy");
   const noisy = cluster.connect({ database: "noisy" });
   await noisy.exec("CREATE TABLE t (n)");
@@ -284,8 +284,9 @@ test.each([
     async () => (await listed())[0] ?? null,
   );
   expect(row).toMatchObject({ text: expect.stringContaining("RECURSIVE"), calls: 1, errors: 1 });
-  expect(row.totalMs).toBeGreaterThan(0);
-  expect(row.maxMs).toBe(row.totalMs);
+  // A write that has moved to a side writer has run twice.
+  expect(row.maxMs).toBeGreaterThan(0);
+  expect(row.maxMs).toBeLessThanOrEqual(row.totalMs);
 });
 
 test("the statistics add up all databases, or show one", async () => {

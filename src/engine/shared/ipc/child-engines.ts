@@ -33,7 +33,7 @@ export interface NamedUsage {
   readonly diskBytes: number;
   readonly memoryBytes: number;
   readonly keptWals: number;
-  /** Whether there is any file besides that of main. */
+  /** Whether there is any database besides main. */
   readonly hasNamed?: boolean;
   /**
    * The databases whose WAL has grown large since the last report, because a read blocks its

@@ -175,7 +175,7 @@ export class FileMonitor {
       diskBytes,
       memoryBytes: databases.budget.bytes,
       keptWals: databases.kept.count,
-      hasNamed: !isSingle,
+      hasNamed: this.#catalog.count() > 0,
       pinned: pinned.map(([, name]) => name),
       abandoned: this.#uploads.check(this.#catalog.hidden(), performance.now()),
     };
