@@ -946,7 +946,7 @@ export interface Command {
   readonly engine?: string | undefined;
   /** the id of the database that the entry changes; absent for the catalog */
   readonly database?: number | undefined;
-  /** how long the steps of an interactive transaction ran, without its idle time */
+  /** how long a slow write or the steps of an interactive transaction ran */
   readonly runMs?: number | undefined;
   /** the database's own token has changed its schema; needs version 7 */
   readonly untrusted?: boolean | undefined;
