@@ -226,7 +226,7 @@ test("retention removes nothing while the key of an older copy is missing", asyn
     cluster.nowMs += DAY_MS;
     await write();
   }
-  expect(cluster.node(1).problems).toBe("");
+  expect(cluster.node(1).problems).toMatch(/^ARCHIVE_RETENTION_FAILING .* add the missing key/);
   expect(before.filter((name) => !bucket.objects.has(name))).toEqual([]);
   await expectLatest(NEW);
 });
