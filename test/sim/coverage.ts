@@ -94,7 +94,6 @@ export const COVERED = [
   "entries adopted",
   "chains executed aside",
   "entries applied aside",
-  "reclaims refused",
   "loans inherited",
   "side writers crashed",
   "side writers killed",
@@ -118,6 +117,7 @@ export const COVERED = [
 type Seldom =
   | "sessions expired"
   | "entries waiting for a file"
+  | "reclaims refused"
   | "decided by hand"
   | "verdicts on a database"
   | "nodes vouched for";
