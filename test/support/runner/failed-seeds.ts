@@ -7,6 +7,8 @@
 
 export const FAILED_SEEDS = {
   simulator: [
+    // The writer copied a staging file that it had lent to a side writer.
+    1054044,
     // The digest from one content check was published for the next check.
     1588, 2011,
     // A timer was too short to advance the virtual clock.
