@@ -100,7 +100,6 @@ export const COVERED = [
   "kills during a loan",
   "power cuts during a loan",
   "reads of a file that is behind",
-  "snapshots during a loan",
   "content checks during a loan",
   "programs replaced",
   "engine version changed",
@@ -118,6 +117,7 @@ type Seldom =
   | "sessions expired"
   | "entries waiting for a file"
   | "reclaims refused"
+  | "snapshots during a loan"
   | "decided by hand"
   | "verdicts on a database"
   | "nodes vouched for";

@@ -7,7 +7,7 @@
 
 export const FAILED_SEEDS = {
   simulator: [
-    // The writer copied a staging file that it had lent to a side writer.
+    // A stray marker made a new writer lend a staging file, which a later entry copied.
     1054044,
     // The digest from one content check was published for the next check.
     1588, 2011,

@@ -7,6 +7,7 @@
  */
 
 import { dirname } from "node:path";
+import { isStagingName } from "../../../model/databases.ts";
 import type { LoanReport } from "../../../ports/engine.ts";
 import type { EntryId, LogIndex } from "../../../raft/entry.ts";
 import { markedFiles, markLent, unmarkLent } from "../../shared/data-dir/loan-marker.ts";
@@ -66,7 +67,8 @@ export class LentFiles {
     if (marked.size === 0) return;
     for (const { id, name, floor, syncedIndex, appliedIndex: index, fault } of catalog.unsynced()) {
       const path = this.#pathOf(id);
-      if (!marked.has(path) || fault !== null) continue;
+      // A later entry copies a staging file, so the writer completes that one itself.
+      if (!marked.has(path) || fault !== null || isStagingName(name)) continue;
       const stored = storedIndex(path);
       // The log cannot complete a file that has lost synced entries. The recovery quarantines it.
       if (stored >= index || stored < syncedIndex) continue;

@@ -15,6 +15,7 @@ import {
 } from "../../../model/databases.ts";
 import { BalsaError } from "../../../model/errors.ts";
 import { limitExceeded } from "../../../model/limits.ts";
+import { survivesRestore } from "../../../model/moves.ts";
 import type { Fault } from "../../../model/quarantine.ts";
 import type { Configuration, LogIndex } from "../../../raft/entry.ts";
 import { messageOf } from "../../../std/error-message.ts";
@@ -100,7 +101,9 @@ export class CatalogChanges {
     }
     const isUpload = isStagingName(name) && change.move === undefined;
     const needsFile = verb === "replace" || change.image !== undefined;
-    if (staging === undefined ? needsFile : !isStagingName(staging) || isUpload)
+    // The copy that a move leaves behind is no source, because it may still be lent.
+    const isSource = (source: string) => isStagingName(source) && !survivesRestore(source);
+    if (staging === undefined ? needsFile : !isSource(staging) || isUpload)
       throw new BalsaError(
         "INVALID_ARGUMENT",
         "a file is loaded from a staging database into an ordinary one",

@@ -311,7 +311,7 @@ export class Ownership {
 }
 
 /** Returns the part of an action that creates or drops a file, if any. */
-export function fileActionOf({ change, id }: CatalogAction): CatalogAction | null {
+function fileActionOf({ change, id }: CatalogAction): CatalogAction | null {
   if (change?.verb === "repair" || change?.verb === "limit") return null;
   if (change?.move === undefined) return { change, id };
   return change.move.step === "receive" ? { change: copyOf(change), id } : null;

@@ -50,7 +50,6 @@ import type { LeaderParts, ReplicatedDatabase } from "../database/replicated-dat
 import { type Checkpoint, NO_WAL, type WalSize } from "../database/wal-state.ts";
 import { LentFiles } from "../files/lent-files.ts";
 import { LeaderJobs } from "./leader-jobs.ts";
-import { fileActionOf } from "./ownership.ts";
 import type { StateMachineOptions } from "./state-machine-options.ts";
 import { WriterFiles } from "./writer-files.ts";
 
@@ -447,11 +446,6 @@ export class StateMachine {
       if (catalog.settled?.index === disputed) return null;
       const detail = `a majority of the nodes found other effects for entry ${disputed}`;
       return { mismatch: { index, expected, found: 0, detail }, keep: null };
-    }
-    if (action.kind === "catalog" && this.#lent.size > 0) {
-      // The entry copies the staging file, so it must be complete and have no side writer.
-      const staging = fileActionOf(action)?.change?.staging;
-      if (staging !== undefined && this.#lent.idOf(staging) !== undefined) return "waiting";
     }
     const isApart = needsOwnTransaction(command) || databases.isCommitDue(command.database);
     if (isApart && before.index > catalog.applied.index) this.#commit(before);

@@ -4,12 +4,18 @@
  */
 
 import { beforeEach, expect, onTestFinished, test } from "vitest";
-import { markedFiles, unmarkLent } from "../../../../src/engine/shared/data-dir/loan-marker.ts";
+import {
+  markedFiles,
+  markLent,
+  unmarkLent,
+} from "../../../../src/engine/shared/data-dir/loan-marker.ts";
 import { catalogPath, databasesDirectory } from "../../../../src/engine/shared/tables/catalog.ts";
 import { SideWriter } from "../../../../src/engine/writer/state-machine/side-writer.ts";
 import type { StateMachine } from "../../../../src/engine/writer/state-machine/state-machine.ts";
+import { copyName } from "../../../../src/model/moves.ts";
 import type { ExecuteJob, ExecuteOutcome, LoanTerms } from "../../../../src/ports/engine.ts";
 import type { Entry, EntryId, LogIndex } from "../../../../src/raft/entry.ts";
+import { encodeCatalogChange } from "../../../../src/wire/catalog-codec.ts";
 import { readCommitTime } from "../../../../src/wire/log-codec.ts";
 import { encodeScript } from "../../../../src/wire/statement-codec.ts";
 import { NamedFiles, watchSyncs } from "../../../sim/named-files.ts";
@@ -17,9 +23,11 @@ import { writeSeed } from "../../../support/runner/random.ts";
 import { freshPath, openCore } from "../../support/engine-harness.ts";
 import {
   catchUp,
+  change,
   contentsOf,
   filesOf,
   leaderWith,
+  on,
   readersOf,
   recover,
   saved,
@@ -278,4 +286,31 @@ test("a lent file that has lost synced entries is quarantined, and no side write
   revert();
   expect(() => node.restart()).toThrow('"a" was quarantined: its file is at log index');
   expect(node.writer.loans.behind).toEqual([]);
+});
+
+test("a new writer completes a marked staging file itself, because a later entry copies it", () => {
+  const leader = leaderWith("main");
+  change(leader, "create", "_upload");
+  leader.commit();
+  const path = freshPath();
+  const first = openCore({ path, lends: true });
+  catchUp(first, leader.log);
+  first.checkpoint();
+  const file = filesOf(path).get("_upload") as string;
+  const revert = saved(file);
+  leader.script("CREATE TABLE part (position, data)", on("_upload"));
+  leader.commit();
+  catchUp(first, leader.log);
+  first.close();
+  revert();
+  markLent(file, 0);
+  const second = openCore({ path, lends: true });
+  recover(second, leader.log);
+  expect(second.loans.behind).toEqual([]);
+  expect(contentsOf(path)).toEqual(contentsOf(leader.path));
+});
+
+test("the copy that a move leaves behind, which may be lent, cannot be loaded as a database", () => {
+  const load = encodeCatalogChange({ verb: "create", name: "a", staging: copyName("1") });
+  expect(leaderWith("main").execute(load)).toMatchObject({ failure: { code: "INVALID_ARGUMENT" } });
 });
