@@ -8,6 +8,7 @@
 
 import { archive, restore } from "./archive-metrics.ts";
 import { Bed } from "./bed.ts";
+import { changes } from "./changes-metric.ts";
 import { compareBuilds } from "./compare-builds.ts";
 import { openConsole } from "./console-metric.ts";
 import { copies } from "./copies-metric.ts";
@@ -79,6 +80,7 @@ const METRICS: { readonly [name: string]: (settings: Settings, print: Print) => 
   databases,
   tenants,
   longWrites,
+  changes,
   shards,
 };
 

@@ -60,6 +60,7 @@ const COMMANDS: { readonly [heading: string]: Commands } = {
     export: ["copy the database into a plain SQLite file", () => import("./commands/export.ts")],
     import: ["seed a new cluster from a SQLite file", () => import("./commands/import.ts")],
     blob: ["write, read, list and remove large values", () => import("./commands/blob.ts")],
+    changes: ["follow tables, and print their changes", () => import("./commands/changes.ts")],
     jobs: ["list, retry and cancel background jobs", () => import("./commands/jobs.ts")],
   },
   "Back up and restore:": {

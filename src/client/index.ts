@@ -1,5 +1,6 @@
 /** The "balsa" entry point: the client and its types. */
 
+export type { Change, ChangeBatch, FeedStatus, RowChange, SchemaChange } from "../model/changes.ts";
 export type {
   DatabaseLimits,
   DatabaseLimitsChange,
@@ -66,6 +67,12 @@ export type {
 export type { BlobSource } from "./blob/blob-source.ts";
 export { StagedBlob, type WrittenBlob } from "./blob/blob-upload.ts";
 export type { Served } from "./call/served.ts";
+export type {
+  ChangesOptions,
+  DatabaseChangeBatch,
+  DatabasesChangesOptions,
+} from "./database/all-feeds.ts";
+export { ChangeFeed, type FollowOptions } from "./database/change-feed.ts";
 export { type BatchStatementResult, connect, Database } from "./database/database.ts";
 export {
   type CreateDatabaseOptions,

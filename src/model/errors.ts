@@ -37,6 +37,8 @@ export const BALSA_CODES = {
   OUT_OF_ORDER:
     "an earlier write of the session has not run; the client sends both again, in order",
   SNAPSHOT_TOO_OLD: "a streamed read held its snapshot for too long",
+  CURSOR_LOST:
+    "the change feed does not have all changes after this cursor; start over without a cursor",
   NO_SUCH_BLOB: "there is no blob with that name or id, or it was removed during the operation",
   NO_SUCH_DATABASE: "the cluster has no database with that name; facts.database is the name",
   DATABASE_EXISTS: "the cluster already has a database with that name; facts.database is the name",

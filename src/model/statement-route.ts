@@ -3,6 +3,7 @@
  * any node. The node decides what the statement is allowed to do.
  */
 
+import { FEED_PRAGMAS } from "./changes.ts";
 import { pragmaSwitchOf } from "./control-statement.ts";
 import { LEGACY_ALTER } from "./pragma.ts";
 import { tokensOf } from "./tokenizer.ts";
@@ -20,6 +21,7 @@ const WRITES: ReadonlySet<string> = new Set([
 /** Pragmas that modify state when they are given a value. */
 const WRITING_PRAGMAS: ReadonlySet<string> = new Set([
   ...["USER_VERSION", "APPLICATION_ID", "FOREIGN_KEYS", "DEFER_FOREIGN_KEYS", "RECURSIVE_TRIGGERS"],
+  ...Object.values(FEED_PRAGMAS).map((name) => name.toUpperCase()),
 ]);
 
 /** Pragmas that only the writer can turn on. */

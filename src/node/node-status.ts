@@ -3,6 +3,7 @@
 import { COMMAND_VERSION_MAX } from "../model/command-versions.ts";
 import { type Problem, problem } from "../model/problems.ts";
 import { type ClusterSettings, changedSwitches } from "../model/settings.ts";
+import type { FeedUsage } from "../ports/engine.ts";
 import type { Identity } from "../ports/log.ts";
 import type { LocalStatus } from "../ports/node-service.ts";
 import type { PeerHello } from "../ports/transport.ts";
@@ -29,6 +30,7 @@ export interface NodeState {
   };
   readonly lagMs: number;
   readonly databaseBytes: number;
+  readonly feeds: FeedUsage | undefined;
   readonly peers: PeerDirectory;
   readonly progress: readonly ProgressView[];
   readonly stuck: Pick<StuckFollowers, "has">;
@@ -54,6 +56,8 @@ export function describeNode(state: NodeState): LocalStatus {
     lagMs,
     longWrite: longWriteAside ?? (isPast ? undefined : longWrite),
     databaseBytes,
+    feedBytes: state.feeds?.bytes,
+    feedOldestMs: state.feeds?.oldestMs ?? undefined,
     // The id can still change while the cluster is forming, and clients pin the first id they see.
     clusterId: identity.phase === "forming" ? undefined : (identity.clusterId ?? undefined),
     address: config.advertise,

@@ -651,6 +651,7 @@ export class Node implements NodeService {
       driver: this.#driver,
       lagMs: this.#isCatchingUp ? -1 : lagMs,
       databaseBytes: this.#parts.engine.readers.databaseBytes(),
+      feeds: this.#parts.engine.feeds,
       peers: this.#peers,
       progress: this.#raft.progress(),
       stuck: this.#stuck,

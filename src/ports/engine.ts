@@ -510,8 +510,10 @@ export interface Engine {
   readonly largest?: readonly DatabaseSize[];
   /** See `NamedUsage.hasNamed`. */
   readonly hasNamed?: boolean;
-  /** Returns the batches that drop the uploads of `NamedUsage.abandoned`, once per report. */
-  takeUploadDrops?(): Uint8Array[];
+  /** Undefined if no database has a change feed. */
+  readonly feeds?: FeedUsage | undefined;
+  /** Returns the batches that drop abandoned uploads and expire changes, once per report. */
+  takeCleanups?(): [database: string, batch: Uint8Array][];
   /**
    * Sets whether new files and copies may have page checksums, which is the default. They must not
    * while a member is too old to update them.
@@ -569,4 +571,13 @@ export interface ContentCodec {
   encode(step: ContentStep): Uint8Array;
   /** @returns null for any other entry */
   read(entry: Entry): ContentStep | null;
+}
+
+/** The change feeds of all databases together. */
+export interface FeedUsage {
+  readonly bytes: number;
+  /** The time of the oldest change, or null if there is none. */
+  readonly oldestMs: number | null;
+  /** Some databases with changes to expire, and the size that their feeds may keep. */
+  readonly due: readonly (readonly [database: string, bytesMax: number])[];
 }

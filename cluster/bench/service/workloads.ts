@@ -21,6 +21,8 @@ export interface Dataset {
   readonly body: string;
 }
 
+export const ORM_INSERT = "INSERT INTO comment (id, post, body) VALUES (?, ?, ?) RETURNING *";
+
 export const SMALL: Dataset = { accounts: 10_000, posts: 200_000, name: "user", body: TEXT };
 
 /**
@@ -181,8 +183,7 @@ export function workloadsOn(db: Driver, data: Dataset) {
       done.events += 1;
     },
     async ormInsert() {
-      const sql = "INSERT INTO comment (id, post, body) VALUES (?, ?, ?) RETURNING *";
-      await expectRows(1, sql, randomUUID(), pick(data.posts), TEXT);
+      await expectRows(1, ORM_INSERT, randomUUID(), pick(data.posts), TEXT);
       done.comments += 1;
     },
     read: () => expectRows(1, "SELECT * FROM account WHERE id = ?", pick(data.accounts)),

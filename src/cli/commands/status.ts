@@ -40,6 +40,7 @@ async function showStatus(options: StatusOptions, output: Output, command: Comma
       proceduresText,
       settingsText,
       backupText,
+      feedsText,
       longWritesText,
       copyingText,
       healthText,
@@ -142,6 +143,13 @@ function longWritesText({ nodes }: ClusterStatus): string[] {
         : "is catching up after a long write";
     return `node ${status.id} ${what} (log entry ${index}, ${seconds(leaderMs)} on the leader)\n`;
   });
+}
+
+function feedsText(cluster: ClusterStatus): string[] {
+  const { feedBytes, feedOldestMs } = newestOf(cluster) ?? {};
+  if (feedBytes === undefined) return [];
+  const oldest = feedOldestMs ? `, oldest change at ${new Date(feedOldestMs).toISOString()}` : "";
+  return [`change feeds: ${formatBytes(feedBytes)}${oldest}\n`];
 }
 
 /** Lists the settings that differ from their defaults. */

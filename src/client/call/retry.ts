@@ -32,6 +32,7 @@ export const RETRY: Readonly<Record<BalsaCode, RetryRule>> = {
   SEQUENCE_EXPIRED: "never",
   OUT_OF_ORDER: "later",
   SNAPSHOT_TOO_OLD: "never",
+  CURSOR_LOST: "never",
   NO_SUCH_BLOB: "never",
   NO_SUCH_DATABASE: "never",
   DATABASE_EXISTS: "never",

@@ -15,9 +15,27 @@ import type { Served } from "./served.ts";
 const WAIT_MS = 250;
 
 /**
+ * Limits the wait on every node, so that another one is tried. The limit grows in case all nodes
+ * are slow.
+ */
+class ImpatientCall extends AllRowsCall {
+  override body(now: number): RequestBody {
+    const maxWaitMs = this.maxWaitMs ?? Math.max(WAIT_MS, Math.ceil(now - this.startedAt));
+    return Object.assign(super.body(now), { maxWaitMs });
+  }
+}
+
+/** Reads a page of a change feed. It has no size limit, because the consumer cannot skip a row. */
+export class FeedCall extends ImpatientCall {
+  constructor(...[owner, terms]: ConstructorParameters<typeof AllRowsCall>) {
+    super(owner, terms, Number.POSITIVE_INFINITY);
+  }
+}
+
+/**
  * Collects all rows, and also keeps them encoded so that they can be compared with the next result.
  */
-export class WatchedRowsCall extends AllRowsCall {
+export class WatchedRowsCall extends ImpatientCall {
   #chunks: Uint8Array[] = [];
 
   /** `encoded` is a single balsa.v1.RowChunk, regardless of how the node divided the rows. */
@@ -26,15 +44,6 @@ export class WatchedRowsCall extends AllRowsCall {
     const { columns, types } = this;
     const result = { columns, types, rows, ...(this.served as Served) };
     return { result, call: this as Call, encoded: Buffer.concat(this.#chunks) };
-  }
-
-  /**
-   * Limits the wait on every node, so that another one is tried. The limit grows in case all nodes
-   * are slow.
-   */
-  override body(now: number): RequestBody {
-    const maxWaitMs = this.maxWaitMs ?? Math.max(WAIT_MS, Math.ceil(now - this.startedAt));
-    return Object.assign(super.body(now), { maxWaitMs });
   }
 
   protected override take(response: QueryResponse): Receipt {

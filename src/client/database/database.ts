@@ -35,6 +35,7 @@ import type { TurnOrder } from "../tracking/turn-order.ts";
 import { LargeScript } from "../transaction/large-script.ts";
 import { runTransaction } from "../transaction/run-transaction.ts";
 import type { Transaction } from "../transaction/transaction.ts";
+import { ChangeFeed } from "./change-feed.ts";
 import { Databases } from "./databases.ts";
 
 /** The result of one statement in a batch. */
@@ -296,6 +297,16 @@ export class Database {
    */
   get blob(): BlobStore {
     return new BlobStore(this.#client, this.#options);
+  }
+
+  /**
+   * The feed of this database's committed changes.
+   *
+   * @example
+   * await db.changes.follow(["city"]);
+   */
+  get changes(): ChangeFeed {
+    return new ChangeFeed(this.#client, this.#options);
   }
 
   /**

@@ -65,28 +65,79 @@ export function watchQuery(
   options: ResolvedCallOptions,
 ): AsyncIterableIterator<WatchResult<Row>> {
   const bytes = encodeStatement(statement, client.requestLimits, "watched");
+  return untilStopped(client, options, (own) => new Watch(client, statement, bytes, own).results());
+}
+
+/**
+ * Runs a loop until the caller leaves it, the client is closed, or the caller's signal aborts. Each
+ * of these aborts the signal that the loop gets, but only the last one is an error.
+ */
+export function untilStopped<T>(
+  client: Client,
+  options: ResolvedCallOptions,
+  run: (options: WatchOptions) => AsyncGenerator<T, void>,
+): AsyncIterableIterator<T> {
   const stop = new AbortController();
   const end = (): void => stop.abort();
   const { signal } = options;
 
-  async function* generate(): AsyncGenerator<WatchResult<Row>, void> {
+  async function* generate(): AsyncGenerator<T, void> {
     client.checkOpen(options);
     if (signal?.aborted === true) end();
     const unregister = signal === undefined ? null : onAbort(signal, end);
     client.watches.add(end);
     try {
-      yield* new Watch(client, statement, bytes, { ...options, signal: stop.signal }).results();
+      yield* run({ ...options, signal: stop.signal });
     } catch (error) {
       if (!stop.signal.aborted) throw error;
       if (signal?.aborted !== true) return;
       throw new BalsaError("CANCELLED", "the watch was cancelled", { cause: signal.reason });
     } finally {
+      end();
       unregister?.();
       client.watches.delete(end);
     }
   }
 
   return interruptible(generate(), end);
+}
+
+/** Repeats a read while its errors are transient, for at most a minute. */
+export async function throughOutage<T>(signal: AbortSignal, read: () => Promise<T>): Promise<T> {
+  let failingSince: number | null = null;
+  for (;;) {
+    try {
+      return await read();
+    } catch (error) {
+      failingSince ??= performance.now();
+      const failingMs = performance.now() - failingSince;
+      if (!isTransient(error) || failingMs >= OUTAGE_MS_MAX) throw error;
+      await pause(backoffMs(failingMs), signal);
+    }
+  }
+}
+
+/**
+ * Waits until one of the tables may have changed after an index in the log of `link`.
+ * @param failsAtLimit whether the node's limit on watches is an error. Otherwise it polls
+ */
+export async function waitForChange(
+  client: Client,
+  options: WatchOptions,
+  { tables, after, link }: { tables: string[]; after: number; link: ClusterLink | undefined },
+  failsAtLimit = false,
+): Promise<Change> {
+  const own = { ...options, deadlineMs: REFRESH_MS };
+  const call = client.readWith(ChangeCall, NO_BYTES, own, { watch: { tables, after } }, link);
+  try {
+    await call.promise;
+    return { index: call.served?.index ?? 0, isInterrupted: false };
+  } catch (error) {
+    if (hasCode(error, "LIMIT_EXCEEDED") && !failsAtLimit)
+      await pause(LIMIT_POLL_MS, options.signal);
+    else if (!isTransient(error)) throw error;
+    return { index: 0, isInterrupted: call.lastFailure !== null };
+  }
 }
 
 /** Makes `return` and `throw` call `end` immediately. */
@@ -106,7 +157,7 @@ export function interruptible<T>(
   return iterator;
 }
 
-type WatchOptions = ResolvedCallOptions & { readonly signal: AbortSignal };
+export type WatchOptions = ResolvedCallOptions & { readonly signal: AbortSignal };
 
 interface Run {
   readonly result: WatchResult<Row>;
@@ -156,7 +207,13 @@ class Watch {
       this.#link = link;
       // The wait starts before the result is consumed, so that watches reach the node's limit in
       // the order of their creation.
-      const waiting = this.#nextChange(decodeChunkTables(encoded), previous === null);
+      const wait = { tables: decodeChunkTables(encoded), after: this.#after, link };
+      const waiting: Promise<Change> = waitForChange(
+        this.#client,
+        this.#options,
+        wait,
+        previous === null,
+      );
       waiting.catch(() => {});
       if (previous === null || !encoded.equals(previous.encoded)) yield result;
       const { index, isInterrupted } = await waiting;
@@ -181,17 +238,9 @@ class Watch {
       const mayBeOld = options.consistency === "stale" && !hasCode(error, "CANCELLED");
       if (!mayBeOld && !isTransient(error)) throw error;
     }
-    let failingSince: number | null = null;
-    for (;;) {
-      try {
-        return await this.#run({ ...options, consistency: "linearizable" });
-      } catch (error) {
-        failingSince ??= performance.now();
-        const failingMs = performance.now() - failingSince;
-        if (!isTransient(error) || failingMs >= OUTAGE_MS_MAX) throw error;
-        await pause(backoffMs(failingMs), options.signal);
-      }
-    }
+    return throughOutage(options.signal, () =>
+      this.#run({ ...options, consistency: "linearizable" }),
+    );
   }
 
   #run(options: WatchOptions): Promise<Run> {
@@ -214,29 +263,6 @@ class Watch {
       return { ...run, link: currentLink(call), durationMs: performance.now() - startedAt };
     } finally {
       void acquired.then(() => watchRuns.release(database));
-    }
-  }
-
-  /**
-   * Waits until the query should run again. Only a new watch fails at the node's limit; an
-   * established one polls instead.
-   */
-  async #nextChange(tables: string[], isNew: boolean): Promise<Change> {
-    const { signal } = this.#options;
-    const call = this.#client.readWith(
-      ChangeCall,
-      NO_BYTES,
-      { ...this.#options, deadlineMs: REFRESH_MS },
-      { watch: { tables, after: this.#after } },
-      this.#link,
-    );
-    try {
-      await call.promise;
-      return { index: call.served?.index ?? 0, isInterrupted: false };
-    } catch (error) {
-      if (hasCode(error, "LIMIT_EXCEEDED") && !isNew) await pause(LIMIT_POLL_MS, signal);
-      else if (!isTransient(error)) throw error;
-      return { index: 0, isInterrupted: call.lastFailure !== null };
     }
   }
 
@@ -268,7 +294,7 @@ function hasCode(error: unknown, code: BalsaCode): boolean {
  * Whether the error may be caused by the current state of the cluster or the client, rather than by
  * the query.
  */
-function isTransient(error: unknown): boolean {
+export function isTransient(error: unknown): boolean {
   if (error instanceof SqlError) return isFault(error.code);
   return error instanceof BalsaError && TRANSIENT_CODES.has(error.code);
 }

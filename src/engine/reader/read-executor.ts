@@ -6,6 +6,7 @@
 
 import { performance } from "node:perf_hooks";
 import type Database from "better-sqlite3";
+import { READ_FEED, READ_FEED_STATUS } from "../../model/changes.ts";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import type { Extension } from "../../model/extension.ts";
 import { DEFAULT_LIMITS, type Limits, limitExceeded } from "../../model/limits.ts";
@@ -36,6 +37,7 @@ import { requireChecksums } from "../shared/tables/meta-table.ts";
 import { MoveTable } from "../shared/tables/move-table.ts";
 import { TokenReader } from "../shared/tables/token-table.ts";
 import { ConnectionFunctions } from "./connection-functions.ts";
+import { FeedReader } from "./feed-reader.ts";
 import { prepareQuery, ReadSnapshot, writes } from "./read-snapshot.ts";
 import { RowCallback } from "./row-callback.ts";
 
@@ -68,6 +70,8 @@ const CHUNK_MS = 250;
  * Streams are excluded, because an error discards its chunk.
  */
 const MERGED_CHUNKS = 4;
+/** An ordinary page of a change feed fits into one chunk, and then needs no flow control. */
+const FEED_CHUNK_BYTES = 1024 * 1024;
 /** A query uses the row callback if it last returned at least this many rows. */
 const CALLBACK_ROWS_MIN = 16;
 const BUSY_TIMEOUT_MS = 1000;
@@ -111,6 +115,7 @@ export class ReadExecutor {
   #fullBytes = 0;
   #dueAtMs = 0;
   #snapshot: ReadSnapshot | null = null;
+  #feed: FeedReader | undefined;
   /**
    * Whether the transaction started by `hold` is open. It is cached because querying SQLite would
    * add 10% to each read.
@@ -163,6 +168,7 @@ export class ReadExecutor {
       this.#functions.state = bound.connection;
       localTime.refuse(bound.isOutsideUtc === true);
       statementMeter.start(bound.sql);
+      if (bound.sql === READ_FEED || bound.sql === READ_FEED_STATUS) return this.#readFeed(bound);
       const prepared = this.#prepare(bound, statement.length);
       statementMeter.compiled();
       const args = bindArguments(prepared, bound.args);
@@ -249,6 +255,32 @@ export class ReadExecutor {
     // Without a held snapshot, the schema may have changed before the first row was read.
     if (!this.#isHeld) this.#writer.start(encodeHeader(prepared.statement.columns()));
     return this.#fill(query, first);
+  }
+
+  #readFeed({ sql, args }: BoundStatement): ReadChunk {
+    const isPage = sql === READ_FEED;
+    // This provides the columns.
+    const prepared = this.prepare(isPage ? "SELECT 1, 2, 3, 4, 5" : "SELECT 1");
+    statementMeter.compiled();
+    const [cursor = null] = args.kind === "positional" ? args.values : [];
+    const isOwn = !this.#database.inTransaction;
+    if (isOwn) this.#begin.run();
+    let rows: SqliteValue[][];
+    try {
+      this.#renewStatements();
+      this.#feed ??= new FeedReader(this.#database);
+      rows = isPage
+        ? this.#feed.page(cursor === null ? null : String(cursor))
+        : [[JSON.stringify(this.#feed.status())]];
+    } finally {
+      if (isOwn && this.#database.inTransaction) this.#end.run();
+    }
+    const query = { prepared, steps: rows.values(), usesCallback: false, rows: 0, bytes: 0 };
+    this.#query = query;
+    this.#fullBytes = FEED_CHUNK_BYTES;
+    this.#dueAtMs = performance.now() + CHUNK_MS;
+    this.#writer.start(prepared.header);
+    return this.#fill(query, query.steps.next());
   }
 
   /** Evaluates only the first row. This makes one native call, whereas an iterator makes four. */

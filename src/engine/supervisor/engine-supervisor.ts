@@ -6,13 +6,16 @@
  */
 
 import { join } from "node:path";
+import { FEED_PRAGMAS } from "../../model/changes.ts";
 import { UntrustedDatabases } from "../../model/database-limits.ts";
+import { CATALOG } from "../../model/databases.ts";
 import type { KnownExtension } from "../../model/extension.ts";
 import { DEFAULT_LIMITS, type Limits } from "../../model/limits.ts";
 import type { AutoVacuum } from "../../model/settings.ts";
 import type {
   DatabaseSize,
   Engine,
+  FeedUsage,
   FileCheck,
   LoanTerms,
   Readers,
@@ -33,6 +36,7 @@ import type {
 import type { EntryId } from "../../raft/entry.ts";
 import { catalogChangeOf, encodeCatalogChange } from "../../wire/catalog-codec.ts";
 import { readCommitTime, writtenDatabaseOf } from "../../wire/log-codec.ts";
+import { encodeScript } from "../../wire/statement-codec.ts";
 import { FileSeal } from "../shared/data-dir/clean-shutdown-seal.ts";
 import { totalBytes } from "../shared/data-dir/file-stamps.ts";
 import { SnapshotDirectory } from "../shared/data-dir/snapshot-directory.ts";
@@ -131,7 +135,8 @@ export class EngineSupervisor implements Engine, Compactor {
   #databaseBytes = 0;
   largest: readonly DatabaseSize[] = [];
   hasNamed = false;
-  #abandoned: string[] = [];
+  feeds: FeedUsage | undefined;
+  #cleanups: [string, Uint8Array][] = [];
   #allowsChecksums = true;
   /** The ids of the quarantined databases, as of the writer's last report. */
   #quarantined = "";
@@ -175,8 +180,8 @@ export class EngineSupervisor implements Engine, Compactor {
     for (const writer of this.#writers) writer.allowChecksums(isAllowed);
   }
 
-  takeUploadDrops(): Uint8Array[] {
-    return this.#abandoned.splice(0).map((name) => encodeCatalogChange({ verb: "drop", name }));
+  takeCleanups(): [string, Uint8Array][] {
+    return this.#cleanups.splice(0);
   }
 
   /** Process ID of the spare process, or 0 if there is none. */
@@ -342,9 +347,21 @@ export class EngineSupervisor implements Engine, Compactor {
       applying: (index, leaderMs) => events.applying?.(index, leaderMs),
       committing: () => events.committing?.(),
       spaceUsed: (bytes) => events.spaceUsed(bytes),
-      namedUsage: ({ diskBytes, largest = [], pinned, abandoned = [], hasNamed = false }) => {
+      namedUsage: ({
+        diskBytes,
+        largest = [],
+        pinned,
+        abandoned = [],
+        hasNamed = false,
+        feeds,
+      }) => {
         this.hasNamed = hasNamed;
-        this.#abandoned = [...abandoned];
+        this.feeds = feeds;
+        this.#cleanups = [];
+        for (const name of abandoned)
+          this.#cleanups.push([CATALOG, encodeCatalogChange({ verb: "drop", name })]);
+        for (const [name, bytesMax] of feeds?.due ?? [])
+          this.#cleanups.push([name, encodeScript(`PRAGMA ${FEED_PRAGMAS.expire}(${bytesMax})`)]);
         this.largest = largest;
         this.#databaseBytes = diskBytes;
         this.#pool.endTokenReads(pinned);

@@ -50,7 +50,7 @@ export interface WritesParts {
   refuseRead(): Failure | null;
   /** See `DatabaseRepair.handleFailure`. */
   handleFailure?(why: Failure): Failure;
-  readonly engine: Pick<Engine, "catalogChangeOf" | "takeUploadDrops" | "writtenDatabaseOf">;
+  readonly engine: Pick<Engine, "catalogChangeOf" | "takeCleanups" | "writtenDatabaseOf">;
   readonly log: LogReader;
   /** See `DatabaseRepair.refuseRepair`. */
   refuseRepair(name: string): Failure | null;
@@ -114,7 +114,7 @@ export class Writes {
   sweep(): void {
     this.statisticsChecks.sweep(() => this.#parts.refuseWrite() === null);
     this.#periodic.sweep();
-    for (const batch of this.#parts.engine.takeUploadDrops?.() ?? []) this.followUp(CATALOG, batch);
+    for (const cleanup of this.#parts.engine.takeCleanups?.() ?? []) this.followUp(...cleanup);
   }
 
   /**

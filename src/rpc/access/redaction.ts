@@ -13,6 +13,7 @@ import type { StatusResponse } from "../../wire/generated/messages.ts";
  */
 const SHOWN_CODES: ReadonlySet<string> = new Set<BalsaCode>([
   "CANCELLED",
+  "CURSOR_LOST",
   "DATABASE_BROKEN",
   "DATABASE_FROZEN",
   "DATABASE_MOVED",

@@ -214,6 +214,16 @@ export const METRICS: readonly Metric[] = [
     "Size of all databases, including their write-ahead logs.",
     ({ status }) => status.databaseBytes,
   ),
+  gauge(
+    "balsa_change_feed_bytes",
+    "Size of the change feeds of all databases.",
+    ({ status }) => status.feedBytes ?? 0,
+  ),
+  gauge(
+    "balsa_change_feed_oldest_timestamp_seconds",
+    "Time of the oldest change in any feed, or 0 if there is none.",
+    ({ status }) => (status.feedOldestMs ?? 0) / 1000,
+  ),
   gauge("balsa_wal_bytes", "Size of the database's write-ahead log.", ({ files }) => files.wal),
   gauge("balsa_log_bytes", "Size of the Raft log.", ({ files }) => files.log),
   gauge("balsa_disk_free_bytes", "Free space on the node's data disk.", ({ files }) => files.free),

@@ -133,6 +133,10 @@ function StatusResponse$encode(m,w,q){
     w.uint32(248).uint64(m.highestId)
   if(m.longWrite!==undefined)
     LongWrite$encode(m.longWrite,w.uint32(322).fork(),q+1).ldelim()
+  if(m.feedBytes!==undefined)
+    w.uint32(328).uint64(m.feedBytes)
+  if(m.feedOldestMs!==undefined)
+    w.uint32(336).uint64(m.feedOldestMs)
   return w
 }
 function StatusResponse$decode(r,l,e,n){
@@ -149,7 +153,7 @@ function StatusResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={id:0,role:undefined,term:0,leader:0,leaderAddress:undefined,lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:undefined,version:"",address:"",members:[],unavailableReason:undefined,pid:0,configurationIndex:0,engineVersion:undefined,ownEngineVersion:"",settings:[],problems:[],archiveProblem:undefined,archive:undefined,caller:undefined,proceduresVersion:undefined,usage:undefined,extensions:undefined,highestId:0,copying:undefined,longWrite:undefined}
+  m={id:0,role:undefined,term:0,leader:0,leaderAddress:undefined,lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,feedBytes:undefined,feedOldestMs:undefined,clusterId:undefined,version:"",address:"",members:[],unavailableReason:undefined,pid:0,configurationIndex:0,engineVersion:undefined,ownEngineVersion:"",settings:[],problems:[],archiveProblem:undefined,archive:undefined,caller:undefined,proceduresVersion:undefined,usage:undefined,extensions:undefined,highestId:0,copying:undefined,longWrite:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -191,6 +195,14 @@ function StatusResponse$decode(r,l,e,n){
       }
       case 80:{
         m.databaseBytes=r.uint64()
+        break
+      }
+      case 328:{
+        m.feedBytes=r.uint64()
+        break
+      }
+      case 336:{
+        m.feedOldestMs=r.uint64()
         break
       }
       case 90:{

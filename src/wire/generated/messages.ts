@@ -66,6 +66,10 @@ export interface StatusResponse {
   /** age of the node's data, or 2^53 - 1 if unknown */
   readonly lagMs: number;
   readonly databaseBytes: number;
+  /** of all change feeds; absent if no database has one */
+  readonly feedBytes?: number | undefined;
+  /** the time of their oldest change, if there is any */
+  readonly feedOldestMs?: number | undefined;
   /** absent until the node belongs to a cluster */
   readonly clusterId?: string | undefined;
   readonly version: string;

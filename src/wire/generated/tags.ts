@@ -2,7 +2,7 @@
 
 // The tag of each field: its number × 8 + its wire type.
 export const STATUS_REQUEST = { usage: 8, databases: 16 } as const;
-export const STATUS_RESPONSE = { id: 8, role: 16, term: 24, leader: 32, leaderAddress: 42, lastIndex: 48, commitIndex: 56, appliedIndex: 64, lagMs: 72, databaseBytes: 80, clusterId: 90, version: 98, address: 106, members: 114, unavailableReason: 122, pid: 128, configurationIndex: 136, engineVersion: 146, ownEngineVersion: 154, settings: 162, problems: 170, archiveProblem: 178, archive: 186, caller: 194, proceduresVersion: 202, usage: 210, extensions: 218, highestId: 248, copying: 242, longWrite: 322 } as const;
+export const STATUS_RESPONSE = { id: 8, role: 16, term: 24, leader: 32, leaderAddress: 42, lastIndex: 48, commitIndex: 56, appliedIndex: 64, lagMs: 72, databaseBytes: 80, feedBytes: 328, feedOldestMs: 336, clusterId: 90, version: 98, address: 106, members: 114, unavailableReason: 122, pid: 128, configurationIndex: 136, engineVersion: 146, ownEngineVersion: 154, settings: 162, problems: 170, archiveProblem: 178, archive: 186, caller: 194, proceduresVersion: 202, usage: 210, extensions: 218, highestId: 248, copying: 242, longWrite: 322 } as const;
 export const LONG_WRITE = { index: 8, leaderMs: 16, elapsedMs: 24 } as const;
 export const NODE_USAGE = { uptimeMs: 8, writes: 18, reads: 26, disk: 34, databases: 42 } as const;
 export const DATABASE_LOAD = { name: 10, readsPerMinute: 16, writesPerMinute: 24 } as const;

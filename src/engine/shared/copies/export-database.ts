@@ -14,6 +14,7 @@ import type { Extension } from "../../../model/extension.ts";
 import { type ClusterSettings, DEFAULT_SETTINGS } from "../../../model/settings.ts";
 import type { EntryId } from "../../../raft/entry.ts";
 import { messageOf } from "../../../std/error-message.ts";
+import { type FeedSettings, FeedTables } from "../changes/feed-tables.ts";
 import { findDamage } from "../content/find-damage.ts";
 import { vacuumInto } from "../content/whole-file.ts";
 import { FileSeal } from "../data-dir/clean-shutdown-seal.ts";
@@ -23,7 +24,7 @@ import { SnapshotDirectory } from "../data-dir/snapshot-directory.ts";
 import { withDatabaseFile } from "../sqlite/database-file.ts";
 import { FILE_TABLES } from "../sqlite/own-tables.ts";
 import { Catalog, catalogPath, databasePath, databasesDirectory } from "../tables/catalog.ts";
-import { decodeSettings } from "../tables/cluster-settings.ts";
+import { decodeSettings, encodeSettings } from "../tables/cluster-settings.ts";
 import { removeChecksums } from "./checksum-files.ts";
 import { copyOne } from "./copy-databases.ts";
 import { eraseUnused } from "./erase-unused.ts";
@@ -130,19 +131,35 @@ export function countNamed(path: string): number {
   return catalogOf(path).filter(({ name }) => name !== MAIN && !isStagingName(name)).length;
 }
 
+/** What a copy keeps of Balsa's tables. A change feed keeps its settings, but starts anew. */
+export interface KeptSettings extends ClusterSettings {
+  /** See `FeedTables.create` for `origin`. */
+  readonly feed?: { readonly settings: FeedSettings; readonly origin: string };
+}
+
+/** Stores such settings in a file that has new tables of Balsa's. */
+export function storeKeptSettings(database: Database.Database, kept: KeptSettings): void {
+  const { feed, ...settings } = kept;
+  database.prepare("UPDATE main.balsa_meta SET settings = ?").run(encodeSettings(settings));
+  if (feed !== undefined) new FeedTables(database).create(feed.settings, feed.origin);
+}
+
 /**
  * Returns the pragma settings in a copy of a node's file, with defaults for all other settings, or
  * null for a plain file.
  */
-export function pragmaSettingsOf(database: Database.Database): ClusterSettings | null {
+export function pragmaSettingsOf(database: Database.Database): KeptSettings | null {
   const find = "SELECT 1 FROM main.sqlite_schema WHERE name = 'balsa_meta'";
   if (database.prepare(find).get() === undefined) return null;
   const stored = database.prepare<[], string | null>("SELECT settings FROM main.balsa_meta");
   const { foreignKeys, recursiveTriggers, allowWritableSchema, autoAnalyze } = decodeSettings(
     stored.pluck().get() ?? "{}",
   );
+  const feed = new FeedTables(database);
+  const settings = feed.settings();
   return {
     ...DEFAULT_SETTINGS,
+    ...(settings && { feed: { settings, origin: JSON.stringify(feed.tail()) } }),
     foreignKeys,
     recursiveTriggers,
     ...(allowWritableSchema && { allowWritableSchema }),
@@ -186,7 +203,7 @@ export function purgeFile(path: string, extensions: readonly Extension[] = []): 
  * catalog keeps its lists.
  * @returns the pragma settings that the file had
  */
-export function stripForSeed(path: string): ClusterSettings | null {
+export function stripForSeed(path: string): KeptSettings | null {
   const found = withDatabaseFile(path, {}, (database) => {
     const settings = pragmaSettingsOf(database);
     database.pragma("synchronous = OFF");

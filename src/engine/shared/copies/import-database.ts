@@ -47,9 +47,9 @@ import {
 import { classify } from "../statement/statement-policy.ts";
 import { shapeOf } from "../statement/statement-shape.ts";
 import { Catalog } from "../tables/catalog.ts";
-import { encodeSettings } from "../tables/cluster-settings.ts";
 import { addOwnTables } from "../tables/meta-table.ts";
 import { removeChecksums } from "./checksum-files.ts";
+import { storeKeptSettings } from "./export-database.ts";
 
 const CHUNK_BYTES = 1024 * 1024;
 const MAGIC = "SQLite format 3\0";
@@ -389,8 +389,7 @@ export function finishSeed(
     database.pragma(`synchronous = ${synchronous}`);
     database.pragma("journal_mode = DELETE");
     addOwnTables(database, at);
-    if (settings !== null)
-      database.prepare("UPDATE main.balsa_meta SET settings = ?").run(encodeSettings(settings));
+    if (settings !== null) storeKeptSettings(database, settings);
     // A database may be read before the writer opens it, and a reader would block this change.
     database.pragma("journal_mode = WAL");
   });

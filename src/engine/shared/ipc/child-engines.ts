@@ -10,6 +10,7 @@ import type {
   EngineState,
   ExecuteJob,
   ExecuteOutcome,
+  FeedUsage,
   LoanReport,
   RepairJob,
   SpaceLimit,
@@ -40,6 +41,7 @@ export interface NamedUsage {
    * checkpoint.
    */
   readonly pinned: readonly string[];
+  readonly feeds?: FeedUsage | undefined;
   /** The uploads that no client writes to any more. */
   readonly abandoned?: readonly string[];
   /** The largest databases, including main. They are listed only while disk space is low. */

@@ -17,6 +17,7 @@ const FLAGS = process.platform === "linux" ? ["-nostdlib", "-fno-stack-protector
 export const HOOKS_SOURCES = [
   "src/engine/shared/sqlite/hooks.c",
   "src/engine/shared/sqlite/page-checksums.c",
+  "src/engine/shared/sqlite/packed-values.c",
 ];
 
 export function hooksPath(): string {

@@ -3,8 +3,10 @@
  * them out.
  */
 
-/** The tables in every database file. */
-export const FILE_TABLES = ["balsa_meta", "balsa_session"];
+/** The tables of a database that has a change feed. */
+export const FEED_TABLES = ["balsa_feed", "balsa_change", "balsa_touched"];
+/** The tables that a database's file can have. */
+export const FILE_TABLES = ["balsa_meta", "balsa_session", ...FEED_TABLES];
 /** All of them. Only catalog.db has the others. */
 export const OWN_TABLES = [
   ...FILE_TABLES,

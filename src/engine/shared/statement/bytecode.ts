@@ -228,6 +228,8 @@ export interface ConnectionUse {
 const LAST_ROWID = 0x20n;
 /** The first instruction of a trigger contains this text, followed by the trigger's name. */
 const TRIGGER = "-- TRIGGER ";
+/** The names of the change feed's triggers begin with this. */
+export const CAPTURE_TRIGGER = "balsa_capture_";
 const uses = new WeakMap<PreparedStatement, ConnectionUse>();
 
 export function connectionUseOf(database: Database, prepared: PreparedStatement): ConnectionUse {
@@ -281,4 +283,9 @@ function callsBefore(
 export function splitPrograms(instructions: readonly Instruction[]): (readonly Instruction[])[] {
   const starts = instructions.flatMap(({ addr }, at) => (addr === 0n ? [at] : []));
   return starts.map((start, at) => instructions.slice(start, starts[at + 1]));
+}
+
+/** Returns the trigger's name if a program of `splitPrograms` belongs to the change feed. */
+export function captureTriggerOf([first]: readonly Instruction[]): string | null {
+  return first?.p4?.startsWith(TRIGGER + CAPTURE_TRIGGER) ? first.p4.slice(TRIGGER.length) : null;
 }

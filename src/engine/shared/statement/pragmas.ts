@@ -5,6 +5,7 @@
  * receives the client's own text.
  */
 
+import { isFeedPragma } from "../../../model/changes.ts";
 import { BalsaError } from "../../../model/errors.ts";
 import { CHECK_ORPHANS, LEGACY_ALTER, type Pragma, switchValueOf } from "../../../model/pragma.ts";
 import {
@@ -127,7 +128,7 @@ export function classifyPragma(pragma: Pragma): PragmaClass {
   if (isReadable(name) && (value === null || PRAGMAS_WITH_ARGUMENT.has(name))) {
     return isMain && SHARED_PRAGMAS.has(name) ? "readonly" : "inspection";
   }
-  if (isMain && REPLICATED_PRAGMAS.has(name)) return "replicated";
+  if (isMain && (REPLICATED_PRAGMAS.has(name) || isFeedPragma(name))) return "replicated";
   if (isIgnored(pragma)) return "ignored";
   const advice = Object.hasOwn(PRAGMA_ADVICE, name) ? PRAGMA_ADVICE[name] : OTHER_PRAGMAS;
   const why = "it would affect only one node or connection";

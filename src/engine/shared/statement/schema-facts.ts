@@ -15,7 +15,7 @@ import {
   wordOf,
 } from "../../../model/tokenizer.ts";
 import { rowidName } from "../sqlite/table-reader.ts";
-import { sendsFtsCommand } from "./statement-shape.ts";
+import { sendsFtsCommand, usesReplace } from "./statement-shape.ts";
 
 /** A summary of the schema. All names are lowercase. */
 export interface SchemaFacts extends Fts5IndexFacts, Fts5CursorFacts {
@@ -36,6 +36,8 @@ export interface SchemaFacts extends Fts5IndexFacts, Fts5CursorFacts {
   /** Whether any constraint or trigger may resolve a conflict with FAIL, and with ROLLBACK. */
   readonly mayFail: boolean;
   readonly mayRollBack: boolean;
+  /** The same for REPLACE. */
+  readonly mayReplace: boolean;
   /** Ordinary tables with a rowid. */
   readonly rowidTables: ReadonlyMap<string, RowidColumns>;
   /**
@@ -187,6 +189,7 @@ function summarize(known: Iterable<Known>): SchemaFacts {
     listsColumns: false,
     mayFail: false,
     mayRollBack: false,
+    mayReplace: false,
     plain: true,
     sendsFtsCommand: false,
     viewTriggers: new Set<string>(),
@@ -203,6 +206,7 @@ function summarize(known: Iterable<Known>): SchemaFacts {
     found.listsColumns ||= listsColumns;
     found.mayFail ||= object.mayFail;
     found.mayRollBack ||= object.mayRollBack;
+    found.mayReplace ||= object.mayReplace;
     found.sendsFtsCommand ||= object.sendsFtsCommand;
     if (object.isViewTrigger) found.viewTriggers.add(object.name);
     if (object.isSuspectView) found.suspectViews.push(object.name);
@@ -234,7 +238,7 @@ function shadowTables(objects: readonly SchemaObject[]): string[] {
 }
 
 /** The name suffixes of each module's shadow tables. */
-const SHADOWS: { readonly [module: string]: readonly string[] } = {
+export const SHADOWS: { readonly [module: string]: readonly string[] } = {
   fts5: ["data", "idx", "content", "docsize", "config"],
   rtree: ["node", "parent", "rowid"],
   rtree_i32: ["node", "parent", "rowid"],
@@ -365,6 +369,7 @@ export interface SchemaObject {
   readonly usesConnectionState: boolean;
   readonly mayFail: boolean;
   readonly mayRollBack: boolean;
+  readonly mayReplace: boolean;
   /**
    * Whether the object is a trigger that sends a full-text command that may change connection
    * state.
@@ -414,6 +419,7 @@ export function schemaObject([type, name, sql]: SchemaRow): SchemaObject {
     usesConnectionState: has("last_insert_rowid", "changes"),
     mayFail: has("fail"),
     mayRollBack: has("rollback"),
+    mayReplace: has("replace") && usesReplace(sql, tokens),
     sendsFtsCommand: type === "trigger" && sendsFtsCommand(sql, tokens),
     isViewTrigger: type === "trigger" && words.some(isInsteadOf),
     isSuspectView: type === "view" && words.some(isSuspect),

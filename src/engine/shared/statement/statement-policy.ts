@@ -87,7 +87,7 @@ export const TEMP_SCHEMA_TABLES = ["sqlite_temp_schema", "sqlite_temp_master"];
 
 const STATISTICS = /^sqlite_stat[0-9]$/;
 /** Balsa's internal tables, including temporary ones. */
-const INTERNAL_TABLES = new Set([...OWN_TABLES, "balsa_schema", "balsa_scratch"]);
+const INTERNAL_TABLES = new Set([...OWN_TABLES, "balsa_schema", "balsa_scratch", "balsa_captured"]);
 
 function refused(message: string): BalsaError {
   return new BalsaError("REFUSED", message);

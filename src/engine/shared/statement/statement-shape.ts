@@ -67,6 +67,8 @@ export interface StatementShape {
    * INSERT INTO f(f, rank).
    */
   readonly sendsFtsCommand: boolean;
+  /** See `usesReplace`. */
+  readonly usesReplace: boolean;
 }
 
 /**
@@ -114,6 +116,7 @@ export function shapeOf({ text, tokens }: SplitStatement): StatementShape {
     wholeTables: wholeTables(text, tokens),
     allColumns: tokens.some((_, index) => isColumnsStar(text, tokens, index)),
     sendsFtsCommand: sendsFtsCommand(text, tokens),
+    usesReplace: names.has("replace") && usesReplace(text, tokens),
   };
 }
 
@@ -265,4 +268,11 @@ function parametersOf(text: string, tokens: readonly Token[]): ParameterList {
     }
   }
   return { count: names.length, names, unused, plain };
+}
+
+/** Whether the text has the keyword REPLACE, and not just the function of that name. */
+export function usesReplace(text: string, tokens: readonly Token[]): boolean {
+  return tokens.some(
+    (token, at) => wordOf(text, token) === "replace" && !isOperator(text, tokens[at + 1], "("),
+  );
 }

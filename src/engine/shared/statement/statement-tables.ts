@@ -4,6 +4,8 @@
  */
 
 import type { Database } from "better-sqlite3";
+import { FEED_TABLE } from "../../../model/changes.ts";
+import { FEED_TABLES } from "../sqlite/own-tables.ts";
 import { type Instruction, instructionsOf } from "./bytecode.ts";
 import { KEEP_TEXT, type PreparedStatement } from "./prepared-statement.ts";
 import { COUNTED_VERBS } from "./statement-shape.ts";
@@ -52,7 +54,8 @@ function analyze(database: Database, prepared: PreparedStatement): readonly stri
     }
     const names = database.prepare<[string], string | null>(TABLES_AT).pluck(true);
     const tables = names.all(`[${[...pages].join()}]`);
-    return tables.every((name) => name !== null) ? [...new Set(tables)] : null;
+    if (!tables.every((name) => name !== null)) return null;
+    return [...new Set(tables)].filter((name) => !FEED_TABLES.includes(name));
   } catch {
     // The statement itself has already compiled, and a failed analysis must not stop the writer.
     return null;
@@ -87,6 +90,7 @@ export class WrittenTables {
   /** The writes since the last call to `take`, or null if any table may have changed. */
   #writes: Set<PreparedStatement> | null = null;
   #takenIn = 0;
+  #hasFeedGrown = false;
 
   /** @param epoch returns a number that changes with every pragma that affects compilation */
   constructor(database: Database, epoch: () => number) {
@@ -103,6 +107,10 @@ export class WrittenTables {
     else this.#writes = null;
   }
 
+  addFeed(): void {
+    this.#hasFeedGrown = true;
+  }
+
   /** Records that any table may have changed. */
   addAll(): void {
     this.#writes = null;
@@ -114,12 +122,14 @@ export class WrittenTables {
   take(): string[] | null {
     const writes = this.#writes;
     const takenIn = this.#takenIn;
+    const feed = this.#hasFeedGrown ? [FEED_TABLE] : [];
+    this.#hasFeedGrown = false;
     this.#writes = new Set();
     this.#takenIn = this.#epoch();
     // After a pragma, a write may compile without the foreign key actions or triggers that it ran
     // with.
     if (writes === null || takenIn !== this.#takenIn) return null;
     const tables = [...writes].flatMap((prepared) => tablesOf(this.#database, prepared));
-    return tables.every((name) => name !== null) ? [...new Set(tables)] : null;
+    return tables.every((name) => name !== null) ? [...new Set(tables), ...feed] : null;
   }
 }

@@ -84,6 +84,8 @@ export interface WriterConnectionOptions {
   /** Whether a new file gets page checksums, as it does by default. */
   readonly addsChecksums?: boolean;
   readonly minFreeBytes?: number;
+  /** Whether no member runs release 0.4.0. A file with page checksums shows that too. */
+  isUpgraded?(): boolean;
   spaceLimit(): SpaceLimit;
 }
 
@@ -125,6 +127,7 @@ export class WriterConnection {
       space: this.space,
       preparedStatements: options.preparedStatements ?? PREPARED_STATEMENTS,
       undeclared: undeclaredNames(extensions),
+      mayFollow: () => this.hasChecksums || options.isUpgraded?.() === true,
       withCommitted: (use) => withDatabaseFile(path, { extensions, readonly: true }, use),
     });
     const { requests, functions } = this;

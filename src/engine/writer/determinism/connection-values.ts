@@ -45,9 +45,21 @@ export class ConnectionValues {
       .raw(true);
   }
 
-  /** SQLite's total_changes(), excluding the changes made by this class. */
+  /** SQLite's total_changes(), excluding the changes made by this class and the change feed. */
   get totalChanges(): number {
     return (this.#totalChanges.get() ?? 0) - this.#ownChanges;
+  }
+
+  addOwnChanges(count: number): void {
+    this.#ownChanges += count;
+  }
+
+  /** Runs code whose changes do not count. */
+  ignore(run: () => void): void {
+    const before = this.totalChanges;
+    run();
+    const counted = this.totalChanges - before;
+    this.#ownChanges += counted;
   }
 
   get changes(): number {

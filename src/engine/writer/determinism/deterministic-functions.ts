@@ -51,6 +51,11 @@ export class DeterministicFunctions {
     this.#clockReadsBefore = this.hooks.clockReads;
   }
 
+  /** The time of the request or step. */
+  get nowMs(): number {
+    return this.#nowMs;
+  }
+
   /** Fixes SQLite's clock at the time of the request or step, until `releaseClock` is called. */
   fixClock(): void {
     this.hooks.setClock(this.#nowMs);

@@ -25,8 +25,18 @@ interface Child {
  * Returns the lowercase table name from `DROP TABLE [IF EXISTS] [schema.]name`, or null for any
  * other statement.
  */
-export function droppedTable({ verb, explain, text }: StatementShape): string | null {
-  if (verb !== "drop" || explain) return null;
+export function droppedTable(shape: StatementShape): string | null {
+  return shape.verb === "drop" ? targetTable(shape) : null;
+}
+
+/** Like `droppedTable`, for an ALTER TABLE that does anything but add a column. */
+export function reshapedTable(shape: StatementShape): string | null {
+  const { verb, names } = shape;
+  return verb === "alter" && (names.has("drop") || names.has("rename")) ? targetTable(shape) : null;
+}
+
+function targetTable({ explain, text }: StatementShape): string | null {
+  if (explain) return null;
   const tokens = tokenize(text).filter(({ kind }) => kind !== "semicolon");
   if (wordOf(text, tokens[1]) !== "table") return null;
   const at = wordOf(text, tokens[2]) === "if" && tokens.length > 4 ? 4 : 2;

@@ -6,9 +6,10 @@
  */
 
 import type { Database, Statement } from "better-sqlite3";
-import { BalsaError, failure, toFailure } from "../../../model/errors.ts";
+import { FEED_PRAGMAS, isFeedPragma, refusalOfCapture } from "../../../model/changes.ts";
+import { BalsaError, toFailure } from "../../../model/errors.ts";
 import type { Limits } from "../../../model/limits.ts";
-import { CHECK_ORPHANS } from "../../../model/pragma.ts";
+import { CHECK_ORPHANS, type Pragma } from "../../../model/pragma.ts";
 import { ANONYMOUS } from "../../../model/users.ts";
 import { BatchResultWriter } from "../../../wire/result-codec.ts";
 import type { BoundBatch } from "../../../wire/statement-codec.ts";
@@ -28,7 +29,6 @@ import {
 } from "../../shared/statement/alter-column.ts";
 import { isShort } from "../../shared/statement/bytecode.ts";
 import type { UndeclaredNames } from "../../shared/statement/nondeterministic-names.ts";
-import { settingOf } from "../../shared/statement/pragmas.ts";
 import {
   bindArguments,
   type ClassifiedStatement,
@@ -52,6 +52,8 @@ import {
 } from "../../shared/statement/statement-rules.ts";
 import { SCHEMA_VERBS } from "../../shared/statement/statement-shape.ts";
 import { WrittenTables } from "../../shared/statement/statement-tables.ts";
+import { ChangeCapture } from "../changes/change-capture.ts";
+import { needsUpgrade, runFeedPragma } from "../changes/feed-pragmas.ts";
 import { ConnectionValues } from "../determinism/connection-values.ts";
 import type { DeterministicFunctions } from "../determinism/deterministic-functions.ts";
 import { Fts5Counter } from "../determinism/fts5-counter.ts";
@@ -67,10 +69,15 @@ import {
   endStep,
   type Failed,
   isSqlite,
+  NEEDS_COMMIT,
+  NEEDS_OWN_TRANSACTION,
+  NEEDS_STEPS,
+  NOTHING_DONE,
   type RequestBounds,
   type RequestOutcome,
   type RequestProgress,
   resultTooLarge,
+  startProgress,
   type TransactionProgress,
   withValues,
 } from "../request/request-outcome.ts";
@@ -83,7 +90,7 @@ import {
   StatisticsDemand,
 } from "../request/statistics-demand.ts";
 import type { WithCommitted } from "./carried-rows.ts";
-import { DroppedTables, droppedTable } from "./drop-table.ts";
+import { DroppedTables, droppedTable, reshapedTable } from "./drop-table.ts";
 import {
   deferralOf,
   ForeignKeys,
@@ -91,7 +98,6 @@ import {
   type KeySettings,
   keysNeededOff,
   mayBeCausedByKeys,
-  showsKeys,
 } from "./foreign-keys.ts";
 import { isLegacyRename, markLegacyAlters, withLegacyAlter } from "./legacy-alter.ts";
 import {
@@ -101,28 +107,9 @@ import {
   SchemaEditor,
   schemaNotWritable,
 } from "./schema-editor.ts";
-import { markKeys } from "./script-keys.ts";
+import { libsqlKeysOf, markKeys, needsKeysSuspended, switchesKeys } from "./script-keys.ts";
 import { SingleWriteFastPath } from "./single-write-fast-path.ts";
 import { WriteValidator } from "./write-validator.ts";
-
-/** Signals that the caller must retry the request in a separate transaction. */
-const NEEDS_OWN_TRANSACTION: Failed = {
-  kind: "failure",
-  failure: failure("REFUSED", "the request must run in a transaction of its own"),
-  guarded: false,
-  retry: "needsOwnTransaction",
-};
-const NEEDS_COMMIT: Failed = { ...NEEDS_OWN_TRANSACTION, retry: "needsCommit" };
-const NEEDS_STEPS: Failed = { ...NEEDS_OWN_TRANSACTION, retry: "needsSteps" };
-
-const NOTHING_DONE: Done = {
-  kind: "done",
-  result: Buffer.alloc(0),
-  digest: 0,
-  wrote: false,
-  localRows: null,
-  guarded: false,
-};
 
 /**
  * Thrown when a fast-path write must be rolled back. Its transaction must be retried without the
@@ -139,6 +126,8 @@ export interface ExecutorParts {
   readonly space: SpaceGuard;
   readonly undeclared: UndeclaredNames | null;
   readonly withCommitted: WithCommitted;
+  /** Whether no member is too old to record changes. */
+  readonly mayFollow: () => boolean;
 }
 
 export class RequestExecutor {
@@ -146,6 +135,7 @@ export class RequestExecutor {
   readonly written: WrittenTables;
   readonly quota: Quota;
   readonly merges: Fts5Merges;
+  readonly capture: ChangeCapture;
   readonly statistics = new StatisticsDemand();
   /** Observes each statement, but only in the replay of an undo. */
   tracker: WriteTracker | null = null;
@@ -154,6 +144,7 @@ export class RequestExecutor {
   readonly #database: Database;
   readonly #functions: DeterministicFunctions;
   readonly #flush: () => void;
+  readonly #mayFollow: () => boolean;
   readonly #space: SpaceGuard;
   readonly #cache: StatementCache;
   readonly #schema: SchemaReader;
@@ -181,6 +172,7 @@ export class RequestExecutor {
     this.#database = database;
     this.#functions = parts.functions;
     this.#flush = parts.flush;
+    this.#mayFollow = parts.mayFollow;
     this.#space = parts.space;
     this.quota = new Quota(parts.space);
     const { hooks } = parts.functions;
@@ -212,6 +204,11 @@ export class RequestExecutor {
     this.merges = new Fts5Merges(database, () => this.#schema.facts);
     this.#fts5 = new Fts5Counter(database);
     this.written = new WrittenTables(database, () => this.keys.epoch);
+    this.capture = new ChangeCapture(database, {
+      values: this.#values,
+      nowMs: () => this.#functions.nowMs,
+      appended: () => this.written.addFeed(),
+    });
     this.#savepoint = database.prepare("SAVEPOINT balsa_request");
     this.#release = database.prepare("RELEASE balsa_request");
     this.#rollbackTo = database.prepare("ROLLBACK TO balsa_request");
@@ -269,6 +266,12 @@ export class RequestExecutor {
    */
   get isOpen(): boolean {
     return this.#isOpen;
+  }
+
+  /** Call this before the first step of a transaction. */
+  begin(): void {
+    this.keys.begin();
+    this.capture.beginTransaction();
   }
 
   /** Call this after committing or rolling back the transaction. */
@@ -384,7 +387,9 @@ export class RequestExecutor {
       if (transaction === null && steps.some(switchesKeys)) steps = this.#withKeys(batch, steps);
       const libsqlKeys = transaction === null ? libsqlKeysOf(batch, steps) : null;
       if (libsqlKeys !== null) return { ...NOTHING_DONE, libsqlKeys };
-      if (this.#needsOwnTransaction(batch, steps, transaction)) return NEEDS_OWN_TRANSACTION;
+      // The errors of this check carry their own statement index.
+      this.#current = 0;
+      if (needsKeysSuspended(this.keys, batch, steps, transaction)) return NEEDS_OWN_TRANSACTION;
       clearsStatistics = this.#isFromClient && deletesStatistics(batch, steps, transaction);
     } catch (error) {
       return { kind: "failure", failure: toStatementFailure(error, this.#current), guarded: false };
@@ -409,27 +414,15 @@ export class RequestExecutor {
     }
     const { facts } = this.#schema;
     const { connection } = batch;
-    const progress: RequestProgress = {
-      index: 0,
-      transaction,
-      wrote: false,
-      localRows: null,
-      changedSchema: clearsStatistics,
-      rowid: transaction?.rowid ?? null,
-      isRowidInternal: transaction?.isRowidInternal === true,
-      changes: transaction?.changes ?? null,
-      connection,
-      keys: "default",
-      isSchemaWritable: transaction?.isSchemaWritable === true,
-      resultBytes: bounds.limits.resultBytes,
-    };
+    const progress = startProgress(transaction, connection, bounds);
+    progress.changedSchema = clearsStatistics;
     // SQLite does not roll back every failed statement (see `isAtomic` in bytecode.ts).
     const guarded =
       facts.needsSavepoint ||
       !steps.every(({ classified }) => isRead(classified) && deferralOf(classified) === null);
     // Virtual tables flush their buffers at a savepoint, and those writes count as changes.
     if (guarded) this.#savepoint.run();
-    if (transaction === null) this.keys.begin();
+    if (transaction === null) this.begin();
     this.#validator?.beforeStep(connection, isMixed);
     let outcome: RequestOutcome;
     this.#functions.fixClock();
@@ -474,28 +467,6 @@ export class RequestExecutor {
   #withKeys({ connection }: BoundBatch, steps: readonly RequestStep[]): RequestStep[] {
     this.#validator?.beforeKeySwitches(steps, connection);
     return markKeys(steps, connection, this.keys);
-  }
-
-  #needsOwnTransaction(
-    { connection }: BoundBatch,
-    steps: readonly RequestStep[],
-    transaction: TransactionProgress | null,
-  ): boolean {
-    const needsKeys = steps.some(needsKeysOn);
-    if (connection?.keys === "off" && !needsKeys && this.keys.areOn) {
-      if (transaction !== null || steps.some(({ classified }) => showsKeys(classified)))
-        return true;
-    }
-    if (!steps.some(({ classified }) => classified.policy === "switch")) return false;
-    const switches = steps.flatMap(({ classified: { policy, shape } }, statementIndex) => {
-      if (policy !== "switch" || shape.pragma === null) return [];
-      return [{ ...settingOf(shape.pragma), statementIndex }];
-    });
-    // The errors below carry their own statement index.
-    this.#current = 0;
-    if (transaction !== null && transaction.kind !== "batch")
-      return this.keys.mustSuspend(switches, "transaction");
-    return this.keys.mustSuspend(switches, steps.length === 1 ? "alone" : "request") && !needsKeys;
   }
 
   /**
@@ -543,6 +514,7 @@ export class RequestExecutor {
         const { length } = this.#writer;
         if (isWithoutEffect(step.classified)) this.#skipStep(step, progress);
         else {
+          if (!hasSchemaVerb(step)) this.capture.update();
           if (!isCleanup) statementMeter.start(step.text);
           if (this.tracker === null) this.#runStep(step, progress);
           else this.tracker.run(step, () => this.#runStep(step, progress), mark);
@@ -553,6 +525,7 @@ export class RequestExecutor {
         }
         if (isCleanup) this.#writer.truncate(length);
       }
+      this.capture.update();
       // This precedes the flush, so that a small deletion from a full-text table works on a full
       // disk.
       if (progress.wrote) this.#space.check(onlyDeletes);
@@ -592,13 +565,15 @@ export class RequestExecutor {
    */
   #reasonOf(error: unknown, steps: readonly RequestStep[], before: number): unknown {
     if (!isViolation(error)) return error;
+    const uncaptured = refusalOfCapture(error.message);
+    if (uncaptured !== null) return uncaptured;
     // A request with several statements is atomic anyway.
     const [step] = steps;
     if (step === undefined || steps.length > 1 || !this.#database.inTransaction) return error;
     const { verb, names } = step.classified.shape;
     if (SCHEMA_VERBS.has(verb) || !(names.has("fail") || this.#schema.facts.mayFail)) return error;
     const prepared = this.#cache.prepare(step.text, step.classified);
-    const hasChanges = this.#values.totalChanges > before;
+    const hasChanges = this.#values.totalChanges - this.capture.notedRows > before;
     return refusalOfFail(this.#database, prepared, error.message, hasChanges) ?? error;
   }
 
@@ -641,6 +616,8 @@ export class RequestExecutor {
   }
 
   #runStep(step: RequestStep, progress: RequestProgress): void {
+    const { pragma } = step.classified.shape;
+    if (pragma !== null && isFeedPragma(pragma.name)) return this.#controlFeed(pragma, progress);
     if (editsSchema(step.classified.shape)) return this.#editSchema(step, progress);
     const change = columnChangeOf(step.classified.shape);
     if (change !== null) return this.#changeColumn(change, progress);
@@ -657,12 +634,31 @@ export class RequestExecutor {
     afterDrop?.();
   }
 
+  #controlFeed(pragma: Pragma, progress: RequestProgress): void {
+    statementMeter.compiled();
+    progress.wrote = true;
+    if (pragma.name !== FEED_PRAGMAS.expire) {
+      this.quota.requireWritable();
+      if (this.#validator !== null && !this.#mayFollow()) throw needsUpgrade();
+      progress.changedSchema = true;
+      this.capture.beforeSettings();
+      this.#cache.clear();
+      this.#schema.invalidate();
+      this.written.addAll();
+    }
+    const { nowMs } = this.#functions;
+    this.#values.ignore(() => runFeedPragma(this.#database, this.capture.feed, pragma, nowMs));
+    this.#writer.beginResult();
+    this.#writer.endResult(null, progress.rowid);
+  }
+
   #editSchema(step: RequestStep, progress: RequestProgress): void {
     const isNew = this.#validator !== null;
     if (isNew && !progress.isSchemaWritable) throw schemaNotWritable();
     progress.changedSchema = true;
     // Reloading the schema would discard the buffers of virtual tables.
     this.touchSavepoint();
+    this.capture.release(null);
     const edit = () =>
       this.#editor.edit(step.classified.shape, isNew, (shape) => {
         const classified = { shape, policy: "replicated" } as const;
@@ -721,10 +717,15 @@ export class RequestExecutor {
     const checkSize = changesSchema(prepared)
       ? this.quota.beforeSchemaChange(this.#database, prepared.shape.verb === "analyze")
       : null;
+    const reshaped = reshapedTable(prepared.shape);
+    if (reshaped !== null) this.capture.release(reshaped);
     // This comes last, because preparing and checking the statement also compile views.
     if (hasInvalidView || this.#views.isChangedBy(prepared, facts)) this.#views.reload();
+    this.capture.beforeStatement(prepared.shape.usesReplace || facts.mayReplace);
     const changes = this.#runner.run(prepared, args, progress, facts);
+    this.capture.afterStatement();
     if (changesSchema(prepared)) {
+      this.capture.schemaChanged();
       checkSize?.();
       this.#cache.clear();
       this.#schema.invalidate(prepared.shape.verb === "create");
@@ -760,6 +761,7 @@ export class RequestExecutor {
     { index, changedSchema }: Pick<RequestProgress, "index" | "changedSchema">,
     guarded: boolean,
   ): Failed | Broken {
+    this.capture.requestUndone();
     const exhaustion = toExhaustion(error, index);
     const refusal = this.#maxRowid.takeRefusal();
     // A write that reaches a limit of SQLite is never logged, so a follower has run out of space.
@@ -792,17 +794,6 @@ export class RequestExecutor {
 }
 
 /**
- * Returns the value of `PRAGMA foreign_keys = …` if it is the only statement in a libSQL request,
- * or null otherwise.
- */
-function libsqlKeysOf({ connection }: BoundBatch, steps: readonly RequestStep[]): string | null {
-  if (connection?.keys !== "unknown" || steps.length !== 1) return null;
-  const { policy, shape } = (steps[0] as RequestStep).classified;
-  if (policy !== "switch" || shape.pragma?.name !== "foreign_keys") return null;
-  return settingOf(shape.pragma).value;
-}
-
-/**
  * Returns the outcome of a statement that has exceeded a limit on files, or null. SQLite may have
  * rolled back everything.
  */
@@ -814,13 +805,10 @@ function liftFileLimits(statementIndex: number): Broken | null {
 }
 
 function hasSchemaVerb({ classified }: RequestStep): boolean {
-  return SCHEMA_VERBS.has(classified.shape.verb) || editsSchema(classified.shape);
+  const { shape } = classified;
+  return SCHEMA_VERBS.has(shape.verb) || editsSchema(shape) || isFeedPragma(shape.pragma?.name);
 }
 
 function dropsTable({ classified }: RequestStep): boolean {
   return droppedTable(classified.shape) !== null;
-}
-
-function switchesKeys({ classified }: RequestStep): boolean {
-  return classified.policy === "switch" && showsKeys(classified);
 }

@@ -3,9 +3,12 @@
 import type { ConnectionState } from "../../../model/connection.ts";
 import { controlOf, ScriptKeys } from "../../../model/control-statement.ts";
 import { BalsaError } from "../../../model/errors.ts";
-import type { RequestStep } from "../request/request-steps.ts";
+import type { BoundBatch } from "../../../wire/statement-codec.ts";
+import { settingOf } from "../../shared/statement/pragmas.ts";
+import type { TransactionProgress } from "../request/request-outcome.ts";
+import { needsKeysOn, type RequestStep } from "../request/request-steps.ts";
 import { droppedTable } from "./drop-table.ts";
-import { clusterWide, dependsOnKeys, type ForeignKeys } from "./foreign-keys.ts";
+import { clusterWide, dependsOnKeys, type ForeignKeys, showsKeys } from "./foreign-keys.ts";
 import { isLegacyRename } from "./legacy-alter.ts";
 
 /** Annotates each statement with the `PRAGMA foreign_keys` value in effect at that point. */
@@ -54,4 +57,43 @@ export function refuseUnusedOff(steps: readonly RequestStep[], database: string 
     "still cascade: remove it, or send it in one script with the statements that need it, or use " +
     `balsa setting foreign_keys off${flag}`;
   throw new BalsaError("REFUSED", message, { statementIndex });
+}
+
+/** Whether a request needs a transaction of its own, with foreign keys off. */
+export function needsKeysSuspended(
+  keys: ForeignKeys,
+  { connection }: BoundBatch,
+  steps: readonly RequestStep[],
+  transaction: TransactionProgress | null,
+): boolean {
+  const needsKeys = steps.some(needsKeysOn);
+  if (connection?.keys === "off" && !needsKeys && keys.areOn) {
+    if (transaction !== null || steps.some(({ classified }) => showsKeys(classified))) return true;
+  }
+  if (!steps.some(({ classified }) => classified.policy === "switch")) return false;
+  const switches = steps.flatMap(({ classified: { policy, shape } }, statementIndex) => {
+    if (policy !== "switch" || shape.pragma === null) return [];
+    return [{ ...settingOf(shape.pragma), statementIndex }];
+  });
+  if (transaction !== null && transaction.kind !== "batch")
+    return keys.mustSuspend(switches, "transaction");
+  return keys.mustSuspend(switches, steps.length === 1 ? "alone" : "request") && !needsKeys;
+}
+
+/**
+ * Returns the value of `PRAGMA foreign_keys = …` if it is the only statement in a libSQL request,
+ * or null otherwise.
+ */
+export function libsqlKeysOf(
+  { connection }: BoundBatch,
+  steps: readonly RequestStep[],
+): string | null {
+  if (connection?.keys !== "unknown" || steps.length !== 1) return null;
+  const { policy, shape } = (steps[0] as RequestStep).classified;
+  if (policy !== "switch" || shape.pragma?.name !== "foreign_keys") return null;
+  return settingOf(shape.pragma).value;
+}
+
+export function switchesKeys({ classified }: RequestStep): boolean {
+  return classified.policy === "switch" && showsKeys(classified);
 }

@@ -98,6 +98,7 @@ export class DatabaseCommits {
       }
       open.entries = [];
       this.grown.set(id, name);
+      if (database.connection.requests.capture.isUsed) databases.feeds.add(id);
       if (databases.mustClose(database) && !databases.held.has(name)) databases.checkAndClose(open);
       if (last.index > before) this.#record(id, last.index, before);
     }

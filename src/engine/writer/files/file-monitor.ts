@@ -36,7 +36,7 @@ export class FileMonitor {
   readonly #catalog: Catalog;
   /** The open files that `detectChange` has not checked in its current round. */
   #unchecked: OpenDatabase[] = [];
-  #reportedBytes = -1;
+  #reported = "";
   readonly #uploads = new IdleUploads();
 
   constructor(databases: OpenDatabases, catalog: Catalog) {
@@ -69,6 +69,7 @@ export class FileMonitor {
     for (const [name] of due) this.#inspect(name);
     databases.quarantines.checkSetAside();
     databases.checksums.advance();
+    databases.feeds.advance();
   }
 
   /** Quarantines a database if another program has changed its file, which then looks damaged. */
@@ -165,8 +166,10 @@ export class FileMonitor {
     let diskBytes = databases.closed.totalBytes;
     const isSingle = diskBytes === 0 && databases.all.size === 1;
     for (const open of databases.all.values()) diskBytes += open.diskBytes;
-    if (isSingle && diskBytes === this.#reportedBytes) return undefined;
-    this.#reportedBytes = diskBytes;
+    const feeds = databases.feeds.usage(Date.now());
+    const report = JSON.stringify([diskBytes, feeds]);
+    if (isSingle && report === this.#reported && !feeds?.due.length) return undefined;
+    this.#reported = report;
     const pinned = [...grown].filter(
       ([id]) => fileSize(`${databases.pathOf(id)}-wal`) > PINNED_WAL_BYTES,
     );
@@ -175,6 +178,7 @@ export class FileMonitor {
       diskBytes,
       memoryBytes: databases.budget.bytes,
       keptWals: databases.kept.count,
+      feeds,
       hasNamed: this.#catalog.count() > 0,
       pinned: pinned.map(([, name]) => name),
       abandoned: this.#uploads.check(this.#catalog.hidden(), performance.now()),

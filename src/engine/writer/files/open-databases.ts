@@ -27,6 +27,7 @@ import {
   databasesDirectory,
 } from "../../shared/tables/catalog.ts";
 import type { MoveTable } from "../../shared/tables/move-table.ts";
+import { FeedSurvey } from "../changes/feed-survey.ts";
 import type { WholeEntry } from "../database/chain-joiner.ts";
 import type { Difference } from "../database/commands.ts";
 import type { DatabaseAction, ReplicatedDatabase } from "../database/replicated-database.ts";
@@ -99,6 +100,7 @@ export class OpenDatabases {
   readonly closed: ClosedFiles;
   readonly kept: KeptWals;
   readonly checksums: ChecksumSurvey;
+  readonly feeds: FeedSurvey;
   /** Decides how many files other than main stay open. */
   readonly budget: OpenFiles;
   readonly #parts: OpenDatabasesParts;
@@ -119,6 +121,11 @@ export class OpenDatabases {
       catalog,
       (id) => this.#open.get(id)?.database.connection.hasChecksums,
     );
+    this.feeds = new FeedSurvey(catalog, {
+      pathOf: (id) => this.pathOf(id),
+      isAway: (id) => this.lent.has(id) || this.quarantines.has(id),
+      ofOpen: (id) => this.#open.get(id)?.database.connection,
+    });
     this.mainId = catalog.main().id;
     this.kept = new KeptWals(openLimit?.keptWals ?? 0);
     this.closed = new ClosedFiles(databasesDirectory(mainPath), catalog.ids(), sealed, this.kept);
@@ -349,6 +356,7 @@ export class OpenDatabases {
     if (!this.lent.has(id) || !this.lent.isComplete(id)) return;
     this.lent.remove(id);
     this.stamp(id);
+    this.feeds.add(id);
     this.openMain();
   }
 

@@ -209,6 +209,7 @@ export class Reinstatement {
     databases.quarantines.remove(id);
     databases.stamp(id);
     databases.checksums.add(id);
+    databases.feeds.add(id);
     databases.written.add(row.name);
     return null;
   }

@@ -7,7 +7,11 @@
  */
 
 import type { SqliteValue } from "../../../wire/value-codec.ts";
-import { type Instruction, splitPrograms } from "../../shared/statement/bytecode.ts";
+import {
+  captureTriggerOf,
+  type Instruction,
+  splitPrograms,
+} from "../../shared/statement/bytecode.ts";
 import type { LockedTable, TableKeys, Tree, UniqueKey } from "./table-keys.ts";
 
 /** Where a value comes from. */
@@ -70,10 +74,13 @@ export function accessPlanOf(
   const [tables, changed] = [new Set<string>(), new Set<string>()];
   const plan: AccessPlan = { rows: [], tables, generates: null, writes: false, changed };
   const [own = [], ...triggered] = splitPrograms(instructions);
-  new ProgramReader(plan, keys, own, true).read();
+  const isFollowed = captureTriggerOf(triggered[0] ?? [])?.endsWith("before_insert") === true;
+  new ProgramReader(plan, keys, own, true).read(isFollowed ? 1 : 0);
   if (plan.generates !== null) changed.delete(plan.generates.table.name);
   if (!namesSequence) for (const names of [tables, changed]) names.delete(SEQUENCES);
-  for (const program of triggered) new ProgramReader(plan, keys, program, false).read();
+  // The change feed needs no locks, because the commit repeats all steps.
+  for (const program of triggered)
+    if (captureTriggerOf(program) === null) new ProgramReader(plan, keys, program, false).read();
   return plan;
 }
 
@@ -83,7 +90,7 @@ class ProgramReader {
   readonly #program: readonly Instruction[];
   readonly #isStatement: boolean;
   /** A BEFORE trigger would see a reserved rowid, where SQLite shows it -1. */
-  #hasRunTrigger = false;
+  #triggersRun = 0;
   readonly #cursors = new Map<bigint, Tree | null>();
   /** The values in the temporary tables that have a single column, such as an IN list. */
   readonly #lists = new Map<bigint, Terms>();
@@ -100,7 +107,9 @@ class ProgramReader {
     this.#isStatement = isOwn;
   }
 
-  read(): void {
+  /** @param ownTriggers how many of the first triggers belong to the change feed */
+  read(ownTriggers = 0): void {
+    this.#triggersRun = -ownTriggers;
     const program = this.#program;
     const isFollowed = program.length <= INSTRUCTIONS_MAX;
     // The first instruction jumps to the end, which loads the constants and then jumps back.
@@ -121,7 +130,7 @@ class ProgramReader {
     const plan = this.#plan;
     const tree = this.#cursors.get(p1);
     if (opcode === "OpenWrite" || opcode === "Clear" || opcode === "VUpdate") this.#write(step);
-    if (opcode === "Program") this.#hasRunTrigger = true;
+    if (opcode === "Program") this.#triggersRun += 1;
     if (OPENS.has(opcode)) this.#cursors.set(p1, p3 === 0n ? this.#keys.treeAt(p2) : null);
     else if (opcode.startsWith("Open") || opcode === "SorterOpen") this.#cursors.delete(p1);
     else if (opcode === "Clear") this.#scan(this.#keys.treeAt(p1));
@@ -134,7 +143,8 @@ class ProgramReader {
     else if (opcode === "NewRowid" && tree.table.name !== SEQUENCES) {
       const isOptional = this.#program[Number(step.addr) - 1]?.opcode === "NotNull";
       const given = isOptional ? this.#get(p2) : NULL;
-      if (this.#isStatement && !this.#hasRunTrigger) plan.generates = { table: tree.table, given };
+      if (this.#isStatement && this.#triggersRun <= 0)
+        plan.generates = { table: tree.table, given };
       else this.#scan(tree);
     }
   }

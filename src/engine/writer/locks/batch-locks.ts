@@ -40,7 +40,7 @@ export const BATCH_BYTES_MAX = 256 * 1024;
 const ROWS_MAX = 100;
 const PLANS_MAX = 500;
 /** ORMs send these with ordinary queries. The database's intent lock keeps the schema fixed. */
-const LOCK_FREE_PRAGMAS = /^(table_|index_|foreign_key_list$)|foreign_keys$/;
+const LOCK_FREE_PRAGMAS = /^(table_|index_|foreign_key_list$|expire_changes$)|foreign_keys$/;
 
 /** A rowid that a transaction has been given. */
 export interface Reservation {

@@ -1,7 +1,7 @@
 /** Types that describe the progress and outcome of a request, and helpers that build its errors. */
 
 import type { ConnectionKeys, ConnectionState } from "../../../model/connection.ts";
-import { BalsaError, type Failure } from "../../../model/errors.ts";
+import { BalsaError, type Failure, failure } from "../../../model/errors.ts";
 import { type Limits, limitExceeded, WRITE_RESULT_BYTES } from "../../../model/limits.ts";
 import { checksum } from "../../../std/crc.ts";
 import type { FailedStatement } from "../../../wire/generated/messages.ts";
@@ -219,4 +219,44 @@ export function endStep(
   transaction.rowid = progress.rowid;
   transaction.isRowidInternal = progress.isRowidInternal;
   transaction.changes = progress.changes;
+}
+
+/** Signals that the caller must retry the request in a separate transaction. */
+export const NEEDS_OWN_TRANSACTION: Failed = {
+  kind: "failure",
+  failure: failure("REFUSED", "the request must run in a transaction of its own"),
+  guarded: false,
+  retry: "needsOwnTransaction",
+};
+export const NEEDS_COMMIT: Failed = { ...NEEDS_OWN_TRANSACTION, retry: "needsCommit" };
+export const NEEDS_STEPS: Failed = { ...NEEDS_OWN_TRANSACTION, retry: "needsSteps" };
+
+export const NOTHING_DONE: Done = {
+  kind: "done",
+  result: Buffer.alloc(0),
+  digest: 0,
+  wrote: false,
+  localRows: null,
+  guarded: false,
+};
+
+export function startProgress(
+  transaction: TransactionProgress | null,
+  connection: RequestProgress["connection"],
+  { limits }: RequestBounds,
+): RequestProgress {
+  return {
+    index: 0,
+    transaction,
+    wrote: false,
+    localRows: null,
+    changedSchema: false,
+    rowid: transaction?.rowid ?? null,
+    isRowidInternal: transaction?.isRowidInternal === true,
+    changes: transaction?.changes ?? null,
+    connection,
+    keys: "default",
+    isSchemaWritable: transaction?.isSchemaWritable === true,
+    resultBytes: limits.resultBytes,
+  };
 }

@@ -202,6 +202,7 @@ export class CatalogChanges {
     syncPathNow(dir);
     this.#databases.stamp(id);
     this.#databases.checksums.add(id);
+    this.#databases.feeds.add(id);
   }
 
   /** Changes the catalog in the open transaction of the catalog. A new file must be on disk. */

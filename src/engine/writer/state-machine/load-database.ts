@@ -28,11 +28,15 @@ import { hashPart, nextUploadDigest } from "../../../wire/catalog-codec.ts";
 import type { CatalogChange } from "../../../wire/generated/messages.ts";
 import { INTERRUPTED, imageTag, parseImageName } from "../../../wire/image-codec.ts";
 import { resumeChecksums } from "../../shared/copies/checksum-files.ts";
-import { dropOwnTables, pragmaSettingsOf } from "../../shared/copies/export-database.ts";
+import {
+  dropOwnTables,
+  type KeptSettings,
+  pragmaSettingsOf,
+  storeKeptSettings,
+} from "../../shared/copies/export-database.ts";
 import { withDatabaseFile } from "../../shared/sqlite/database-file.ts";
 import { isMarked } from "../../shared/sqlite/page-checksums.ts";
 import { type Catalog, imagePath, imagesDirectory } from "../../shared/tables/catalog.ts";
-import { encodeSettings } from "../../shared/tables/cluster-settings.ts";
 import { addOwnTables } from "../../shared/tables/meta-table.ts";
 
 /** Only clients of earlier releases send so much through the log. It would hold the writer. */
@@ -161,7 +165,8 @@ export function loadRows(
  *
  * @param defaults the settings for a plain file. With null, a repetition would store other ones
  */
-function adopt(path: string, { move }: CatalogChange, defaults: ClusterSettings | null): void {
+function adopt(path: string, change: CatalogChange, defaults: ClusterSettings | null): void {
+  const { move, staging = "", sha256 = "" } = change;
   withDatabaseFile(path, {}, (database) => {
     database.pragma("synchronous = EXTRA");
     database.pragma("journal_mode = DELETE");
@@ -169,12 +174,13 @@ function adopt(path: string, { move }: CatalogChange, defaults: ClusterSettings 
       const reset = "applied_index = 0, applied_term = 0, origin_index = 0, settled = NULL";
       return void database.exec(`UPDATE main.balsa_meta SET ${reset}`);
     }
-    const settings = pragmaSettingsOf(database) ?? defaults;
+    const settings: KeptSettings | null = pragmaSettingsOf(database) ?? defaults;
+    // Unlike the old feed's end, this origin stays the same in a repetition.
+    const feed = settings?.feed && { feed: { ...settings.feed, origin: staging + sha256 } };
     database.transaction(() => {
       dropOwnTables(database);
       addOwnTables(database, { index: 0, term: 0 });
-      const update = database.prepare("UPDATE main.balsa_meta SET settings = ?");
-      update.run(settings && encodeSettings(settings));
+      if (settings !== null) storeKeptSettings(database, { ...settings, ...feed });
     })();
   });
 }

@@ -209,7 +209,8 @@ export class WriterFiles {
     const { limits = DEFAULT_LIMITS, sessionLimits = DEFAULT_SESSION_LIMITS } = this.#options;
     const { spaceLimit } = this.#parts;
     const mainPath = this.#options.path;
-    const file = { path, mainPath, isResident, addsChecksums: this.#parts.allowsChecksums() };
+    const isUpgraded = this.#parts.allowsChecksums;
+    const file = { path, mainPath, isResident, addsChecksums: isUpgraded(), isUpgraded };
     return { ...this.#options, ...file, limits, sessionLimits, spaceLimit };
   }
 

@@ -106,7 +106,7 @@ export class OpenTransaction {
   begin(kind: TransactionKind): void {
     invariant(this.#open === null, "one transaction at a time");
     this.#savepoint.run();
-    this.#requests.keys.begin();
+    this.#requests.begin();
     this.#open = {
       kind,
       statement: 0,

@@ -128,6 +128,7 @@ test.each([false, true])(
       preparedStatements: 10,
       settings: { current: DEFAULT_SETTINGS, areKeysSuspended: false, epoch: 0 },
       undeclared: null,
+      mayFollow: () => true,
     });
     database.exec("BEGIN");
     const bounds = { limits: DEFAULT_LIMITS, resultBytesMax: 1e6 };

@@ -90,6 +90,7 @@ test.each([
     flush: () => {},
     preparedStatements: 10,
     undeclared: null,
+    mayFollow: () => true,
     settings: { current: DEFAULT_SETTINGS, areKeysSuspended: false, epoch: 0 },
   });
   database.exec("BEGIN");

@@ -98,6 +98,7 @@ class Executor {
       flush: () => undefined,
       preparedStatements,
       undeclared: null,
+      mayFollow: () => true,
       settings: { current: DEFAULT_SETTINGS, areKeysSuspended: false, epoch: 0 },
     });
     this.database.exec("BEGIN");
