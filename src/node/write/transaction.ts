@@ -315,10 +315,11 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     if (this.#state === "ended") return;
     const wasCommitting = this.#state === "committing";
     this.#endError = error;
+    // This comes first, because a caller that receives the error may make the leader send more.
+    this.waiting.drain();
     this.#close(error);
     this.#begin.fail(error);
     for (const step of [...this.#steps]) step.fail(error);
-    this.waiting.drain();
     if (!wasCommitting) this.#sink.failed(error);
   }
 

@@ -7,6 +7,8 @@
 
 export const FAILED_SEEDS = {
   simulator: [
+    // A step of an aborted transaction was sent while its side writer had the previous one.
+    1055420,
     // A stray marker made a new writer lend a staging file, which a later entry copied.
     1054044,
     // The digest from one content check was published for the next check.
