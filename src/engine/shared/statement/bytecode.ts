@@ -289,3 +289,14 @@ export function splitPrograms(instructions: readonly Instruction[]): (readonly I
 export function captureTriggerOf([first]: readonly Instruction[]): string | null {
   return first?.p4?.startsWith(TRIGGER + CAPTURE_TRIGGER) ? first.p4.slice(TRIGGER.length) : null;
 }
+
+/**
+ * Whether an INSERT has a single row, and only the change feed's triggers. Without those, SQLite
+ * would check its foreign keys before it stores the row.
+ */
+export function isCapturedSingleInsert(database: Database, prepared: PreparedStatement): boolean {
+  if (prepared.shape.insertTarget === null || prepared.columns !== null) return false;
+  const [own = [], ...triggered] = splitPrograms(programOf(database, prepared));
+  const isCaptured = triggered.length > 0 && triggered.every(captureTriggerOf);
+  return isCaptured && !own.some(({ opcode }) => opcode === "InitCoroutine");
+}

@@ -9,7 +9,11 @@ import type { SqliteValue } from "../../../wire/value-codec.ts";
 import { isViolation } from "../../shared/sqlite/engine-fault.ts";
 import type { Hooks } from "../../shared/sqlite/hooks.ts";
 import type { MaxRowidGuard } from "../../shared/sqlite/max-rowid.ts";
-import { connectionUseOf, givesOneRow } from "../../shared/statement/bytecode.ts";
+import {
+  connectionUseOf,
+  givesOneRow,
+  isCapturedSingleInsert,
+} from "../../shared/statement/bytecode.ts";
 import type { PreparedStatement } from "../../shared/statement/prepared-statement.ts";
 import type { SchemaFacts } from "../../shared/statement/schema-facts.ts";
 import { statementMeter } from "../../shared/statement/statement-meter.ts";
@@ -20,6 +24,7 @@ import {
   usesConnectionState,
 } from "../../shared/statement/statement-rules.ts";
 import type { ConnectionValues } from "../determinism/connection-values.ts";
+import { isForeignKeyError } from "../execution/foreign-keys.ts";
 import { type RequestProgress, resultTooLarge } from "./request-outcome.ts";
 
 interface RunnerParts {
@@ -71,7 +76,9 @@ export class StatementRunner {
       // With FAIL, changes() may be nonzero.
       if (counts && isViolation(error)) progress.changes = this.#values.changes;
       // As in SQLite, last_insert_rowid() keeps the rowid of a row that was rolled back.
-      if (isSet && rule !== "keeps") progress.rowid = this.#values.readRowid();
+      const isUnstored =
+        isForeignKeyError(error) && isCapturedSingleInsert(this.#database, prepared);
+      if (isSet && rule !== "keeps" && !isUnstored) progress.rowid = this.#values.readRowid();
       throw error;
     }
     this.#hooks.collect();

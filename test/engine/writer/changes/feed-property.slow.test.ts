@@ -85,6 +85,6 @@ test.for(SEEDS)("the feed of seed %i reproduces the tables, and changes no resul
   }
   for (const one of [leader, control]) one.commit();
   lazy.expectCopyOf(TABLES);
-  expect(readFileContent(leader.path)).toEqual(readFileContent(control.path));
+  expect(readFileContent(leader.path), history.join(";\n")).toEqual(readFileContent(control.path));
   expect(feedOf(leader.follower())).toEqual(feedOf(leader.path));
 });

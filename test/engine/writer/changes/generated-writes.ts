@@ -56,13 +56,15 @@ export class GeneratedWrites {
       ],
       [`${type()} UNIQUE`, "", ""],
     );
-    const other = this.#table();
-    // Without any trigger, SQLite's REPLACE does not check such a key to its own table.
-    const action = () => (other !== finalName && this.random() < 0.3 ? "SET NULL" : "CASCADE");
+    // The keys avoid the cycles in which any trigger changes what SQLite's REPLACE does
+    // (docs/decisions/changes.md#capture).
+    const other = this.hasRecursiveTriggers ? "t0" : this.pick("t0", "t1");
+    const action = () => (finalName === "t2" ? this.pick("SET NULL", "CASCADE") : "CASCADE");
+    const chance = this.hasRecursiveTriggers && finalName === "t0" ? 0 : 0.6;
     const parent = `REFERENCES ${other} (k) ON DELETE ${action()} ON UPDATE ${action()}`;
     return `CREATE TABLE ${name} (k ${key},
       a ${type()} ${this.#maybe(0.3, `UNIQUE${conflict()}`)} ${this.#maybe(0.2, "NOT NULL DEFAULT 3")},
-      b ${type()}, p ${this.#maybe(0.6, parent)}
+      b ${type()}, p ${this.#maybe(chance, parent)}
       ${this.#maybe(0.3, `, g AS (${this.pick("a || b", "k % 3", "a * 1.0")}) ${this.pick("STORED", "", "UNIQUE")}`)}
       ${constraint}) ${options}`;
   }
