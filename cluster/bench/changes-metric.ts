@@ -12,7 +12,7 @@ import type { Settings } from "./settings.ts";
 const ROUNDS = 5;
 const CALLERS = 64;
 const SECONDS = 2;
-const LATENCY_WRITES = 100;
+const LATENCY_WRITES = 50;
 
 type Figures = { [name: string]: number };
 
@@ -55,6 +55,8 @@ async function measure(system: FeedSystem): Promise<Figures> {
   await system.follow("comment");
   written = 0;
   const followedPerSecond = await rate();
+  // A longer backlog keeps the consumer's start from dominating the figure.
+  await closedLoop(CALLERS, 2 * SECONDS, insert);
   const startMs = performance.now();
   const stop = await system.consume(count);
   await untilCaughtUp();

@@ -50,6 +50,8 @@ const SCHEMA = `
     UNIQUE (balsa_table, balsa_key))`;
 
 const POINT = `SELECT position, mark, time_ms AS timeMs FROM main.${FEED_TABLE}`;
+const TAIL = `${POINT} ORDER BY position DESC LIMIT 1`;
+const APPEND = `INSERT INTO main.${FEED_TABLE} VALUES (?, ?, ?, ?, ?, ?)`;
 
 export class FeedTables {
   readonly #database: Database;
@@ -62,9 +64,9 @@ export class FeedTables {
 
   /** Returns a cached statement that reads integers as numbers. */
   prepared<R = unknown>(sql: string): Statement<unknown[], R> {
-    const statement = this.#statements.get(sql) ?? this.#database.prepare(sql).safeIntegers(false);
-    this.#statements.set(sql, statement);
-    return statement as Statement<unknown[], R>;
+    if (!this.#statements.has(sql))
+      this.#statements.set(sql, this.#database.prepare(sql).safeIntegers(false));
+    return this.#statements.get(sql) as Statement<unknown[], R>;
   }
 
   /** Loads packed-values.c. @returns false if it was loaded already */
@@ -105,7 +107,7 @@ export class FeedTables {
   }
 
   tail(): FeedPoint {
-    return this.prepared<FeedPoint>(`${POINT} ORDER BY position DESC LIMIT 1`).get() as FeedPoint;
+    return this.prepared<FeedPoint>(TAIL).get() as FeedPoint;
   }
 
   /** Returns the first record at or after a position. */
@@ -129,8 +131,7 @@ export class FeedTables {
     const timeMs = Math.max(tail.timeMs, nowMs);
     const head = crc32(`${timeMs} ${began} ${heading}`, tail.mark);
     const mark = data.length === 0 ? head : crc32(data, head);
-    const insert = this.prepared(`INSERT INTO main.${FEED_TABLE} VALUES (?, ?, ?, ?, ?, ?)`);
-    insert.run(position, mark, timeMs, began, heading, data);
+    this.prepared(APPEND).run(position, mark, timeMs, began, heading, data);
     return { position, mark, timeMs };
   }
 

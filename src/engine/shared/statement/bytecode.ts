@@ -202,9 +202,8 @@ export function isAtomic(database: Database, prepared: PreparedStatement): boole
  * expressions.
  */
 export function callsFunction(database: Database, prepared: PreparedStatement): boolean {
-  return programOf(database, prepared).some(
-    ({ opcode }) => opcode === "Function" || opcode === "PureFunc",
-  );
+  const [own = []] = splitPrograms(programOf(database, prepared));
+  return own.some(({ opcode }) => opcode === "Function" || opcode === "PureFunc");
 }
 
 // --- state of the connection ---------------------------------------------------------------------
@@ -299,4 +298,16 @@ export function isCapturedSingleInsert(database: Database, prepared: PreparedSta
   const [own = [], ...triggered] = splitPrograms(programOf(database, prepared));
   const isCaptured = triggered.length > 0 && triggered.every(captureTriggerOf);
   return isCaptured && !own.some(({ opcode }) => opcode === "InitCoroutine");
+}
+
+/**
+ * Like `isAtomic`, for such an insert into a rowid table without FAIL. A trigger of the feed can
+ * abort it, so SQLite keeps a statement journal.
+ */
+export function isAtomicCaptured(database: Database, prepared: PreparedStatement): boolean {
+  if (!isCapturedSingleInsert(database, prepared)) return false;
+  const [own = []] = splitPrograms(programOf(database, prepared));
+  return own.every(
+    ({ opcode }) => HARMLESS.has(opcode) || WRITING.has(opcode) || /^(Program|Fk.*)$/.test(opcode),
+  );
 }

@@ -79,6 +79,8 @@ export interface FastPlan {
   readonly readBack: PreparedStatement | null;
   /** Whether the statement sets last_insert_rowid() when it changes a row. */
   readonly inserts: boolean;
+  /** Whether it inserts a row into a followed table, and cannot replace another. */
+  readonly isCaptured: boolean;
   /** Whether the write calls a function, which may read the clock. */
   readonly needsClock: boolean;
   /** False if the write can cause no event of the update hook, unless it returns a large rowid. */

@@ -65,7 +65,10 @@ export class CaptureSql {
       .map(uniqueKeyOf);
   }
 
-  /** `balsa_touch` returns whether the running statement may resolve a conflict with REPLACE. */
+  /**
+   * `balsa_touch` returns whether the running statement may resolve a conflict with REPLACE, or
+   * NULL for an insert that needs no notes.
+   */
   get triggers(): string {
     const mayReplace = `balsa_touch(${this.#id})`;
     const [oldKey, newKey] = [packedKey(this.#table, "OLD."), packedKey(this.#table, "NEW.")];
@@ -86,8 +89,12 @@ export class CaptureSql {
       "BEFORE DELETE": [`SELECT ${mayReplace}`, this.#noteRows(this.#isRow("OLD."))],
     };
     const on = `ON main.${quoteName(this.#table.heading.table)}`;
+    const conditions: { [event in TriggerEvent]?: string } = {
+      "BEFORE INSERT": `WHEN ${mayReplace}`,
+      "AFTER INSERT": `WHEN ${mayReplace} IS NOT NULL`,
+    };
     return TRIGGER_EVENTS.map((event) => {
-      const when = event === "BEFORE INSERT" ? `WHEN ${mayReplace}` : "";
+      const when = conditions[event] ?? "";
       const head = `CREATE TEMP TRIGGER ${triggerName(this.#id, event)} ${event} ${on} ${when}`;
       return `${head} BEGIN ${bodies[event].join(";\n")}; END;`;
     }).join("\n");
@@ -98,6 +105,12 @@ export class CaptureSql {
     return `SELECT balsa_order, balsa_pack(balsa_old, ${this.#rowAt("balsa_key")})
       FROM main.balsa_touched WHERE +balsa_table = ${this.#id} AND balsa_order > ?
       ORDER BY balsa_order`;
+  }
+
+  /** Selects the packed change that has inserted the row with the given rowid. */
+  get insertion(): string {
+    const rowid = quoteName(this.#table.rowid ?? "");
+    return `SELECT balsa_pack(NULL, ${packedRow(this.#table)}) ${this.#from} WHERE ${rowid} = ?`;
   }
 
   /** A query that compiles only if the triggers can evaluate the table's indexes. */

@@ -50,6 +50,7 @@ interface Captured {
   readonly table: FollowedTable;
   readonly heading: string;
   readonly changes: Statement<[number], [order: number, change: Buffer]>;
+  insertion?: Statement<[number | bigint], Buffer>;
 }
 
 export interface ChangeCaptureParts {
@@ -71,9 +72,12 @@ export class ChangeCapture {
   #isOutdated = false;
   /** The ids of the tables that the running statement has touched. */
   readonly #touched = new Set<number>();
-  #mayReplace = 0;
+  /** The result of `balsa_touch`. */
+  #mayReplace: 0 | 1 | null = 0;
   /** The feed's position before the transaction, or null if it has appended nothing. */
   #began: number | null = null;
+  /** The end of the feed, while only inserts on the fast path have run, which no savepoint undoes. */
+  #tail: FeedPoint | null = null;
 
   /** No transaction may be open. */
   constructor(database: Database, parts: ChangeCaptureParts) {
@@ -88,13 +92,15 @@ export class ChangeCapture {
     return this.#isUsed;
   }
 
+  /** Call this before a request or transaction, and when SQLite's own transaction ends. */
   beginTransaction(): void {
     this.#began = null;
+    this.#tail = null;
   }
 
   beforeStatement(mayReplace: boolean): void {
     if (this.#touched.size > 0) this.#touched.clear();
-    this.#mayReplace = Number(mayReplace);
+    this.#mayReplace = mayReplace ? 1 : 0;
   }
 
   /** The rows that the triggers of a failed statement have left. The rollback removes them. */
@@ -110,6 +116,24 @@ export class ChangeCapture {
     this.#touched.clear();
     const { changes } = this.feed.prepared("DELETE FROM main.balsa_touched").run();
     this.#parts.values.addOwnChanges(2 * changes);
+  }
+
+  /** The fast path calls this instead of `beforeStatement`, for `FastPlan.isCaptured`. */
+  beforeInsert(): void {
+    this.#mayReplace = null;
+    if (this.#touched.size > 0) this.#touched.clear();
+  }
+
+  /** @param isAlone whether the insert is a transaction by itself */
+  afterInsert(rowid: number | bigint, isAlone: boolean): void {
+    const [id = 0] = this.#touched;
+    const captured = this.#captured(id);
+    captured.insertion ??= this.#database
+      .prepare<[number | bigint], Buffer>(new CaptureSql(id, captured.table).insertion)
+      .pluck();
+    if (isAlone) this.#began = null;
+    const tail = this.#append(captured.heading, captured.insertion.get(rowid) as Buffer);
+    if (isAlone) this.#tail = tail;
   }
 
   // --- changes of rows ---------------------------------------------------------------------------
@@ -158,19 +182,14 @@ export class ChangeCapture {
     this.#append(heading, changes.length === 1 ? (changes[0] as Buffer) : Buffer.concat(changes));
   }
 
-  #append(heading: string, data: Buffer): void {
-    const tail: FeedPoint = this.feed.tail();
+  #append(heading: string, data: Buffer): FeedPoint {
+    const tail = this.#tail ?? this.feed.tail();
     this.#began ??= tail.position;
-    // The transaction may have replaced the feed with a new one.
-    this.feed.append(
-      tail,
-      Math.min(this.#began, tail.position),
-      this.#parts.nowMs(),
-      heading,
-      data,
-    );
     this.#parts.values.addOwnChanges(1);
     this.#parts.appended();
+    // The transaction may have replaced the feed with a new one.
+    const began = Math.min(this.#began, tail.position);
+    return this.feed.append(tail, began, this.#parts.nowMs(), heading, data);
   }
 
   #captured(id: number): Captured {
@@ -184,7 +203,7 @@ export class ChangeCapture {
       .prepare<[number], [number, Buffer]>(new CaptureSql(id, table).changes)
       .safeIntegers(false)
       .raw();
-    const captured = { table, heading: JSON.stringify(table.heading), changes };
+    const captured: Captured = { table, heading: JSON.stringify(table.heading), changes };
     this.#cache.set(id, captured);
     return captured;
   }

@@ -212,7 +212,7 @@ export class RequestExecutor {
     this.#savepoint = database.prepare("SAVEPOINT balsa_request");
     this.#release = database.prepare("RELEASE balsa_request");
     this.#rollbackTo = database.prepare("ROLLBACK TO balsa_request");
-    this.#fastPath = new SingleWriteFastPath(database, this.#cache, this.keys);
+    this.#fastPath = new SingleWriteFastPath(database, this.#cache, this.keys, this.capture);
     this.validateFor(ANONYMOUS);
   }
 
@@ -277,6 +277,7 @@ export class RequestExecutor {
   /** Call this after committing or rolling back the transaction. */
   transactionEnded(): void {
     this.quota.transactionEnded();
+    this.capture.beginTransaction();
     this.#isOpen = false;
   }
 

@@ -13,7 +13,7 @@ import type { Limits } from "../../../model/limits.ts";
 import { PlainBatchReader } from "../../../wire/plain-batch.ts";
 import { BatchResultWriter, encodePlainResult, type Rowid } from "../../../wire/result-codec.ts";
 import type { SqliteValue } from "../../../wire/value-codec.ts";
-import { callsFunction, isAtomic } from "../../shared/statement/bytecode.ts";
+import { callsFunction, isAtomic, isAtomicCaptured } from "../../shared/statement/bytecode.ts";
 import type {
   FastPlan,
   PreparedStatement,
@@ -22,6 +22,7 @@ import type {
 import type { SchemaFacts } from "../../shared/statement/schema-facts.ts";
 import { statementMeter } from "../../shared/statement/statement-meter.ts";
 import { isPlainWrite, rowidRule } from "../../shared/statement/statement-rules.ts";
+import type { ChangeCapture } from "../changes/change-capture.ts";
 import { isPadded, SLACK_BYTES } from "../request/logged-batch.ts";
 import {
   type Done,
@@ -39,6 +40,7 @@ export class SingleWriteFastPath {
   readonly #database: Database;
   readonly #cache: StatementCache;
   readonly #keys: ForeignKeys;
+  readonly #capture: ChangeCapture;
   readonly #lastRowid: Statement<unknown[], bigint>;
   readonly #batch = new PlainBatchReader();
   readonly #writer = new BatchResultWriter();
@@ -49,7 +51,13 @@ export class SingleWriteFastPath {
   /** The number of rows that it changed. */
   changes = 0;
 
-  constructor(database: Database, cache: StatementCache, keys: ForeignKeys) {
+  constructor(
+    database: Database,
+    cache: StatementCache,
+    keys: ForeignKeys,
+    capture: ChangeCapture,
+  ) {
+    this.#capture = capture;
     this.#database = database;
     this.#cache = cache;
     this.#keys = keys;
@@ -97,16 +105,22 @@ export class SingleWriteFastPath {
 
   #plan(prepared: PreparedStatement, facts: SchemaFacts): FastPlan {
     const inserts = rowidRule(prepared, facts) === "inserts";
-    const none = { facts, write: null, readBack: null, inserts, needsClock: true, hasEvents: true };
+    const unknown = { isCaptured: false, needsClock: true, hasEvents: true };
+    const none = { facts, write: null, readBack: null, inserts, ...unknown };
     if (!isPlainWrite(prepared, facts)) return none;
     const parts =
       prepared.columns === null
         ? { write: prepared, readBack: null }
         : splitReturning(this.#database, this.#cache, prepared, facts);
-    if (parts === null || !isAtomic(this.#database, parts.write)) return none;
+    if (parts === null) return none;
+    const { usesReplace, names } = prepared.shape;
+    const onlyAdds = !usesReplace && !facts.mayReplace && !facts.mayFail && !names.has("fail");
+    const isCaptured = !isAtomic(this.#database, parts.write);
+    if (isCaptured && !(inserts && onlyAdds && isAtomicCaptured(this.#database, parts.write)))
+      return none;
     const isPlainInsert = inserts && prepared.shape.insertTarget !== "sqlite_sequence";
     const needsClock = callsFunction(this.#database, parts.write);
-    return { ...none, ...parts, needsClock, hasEvents: !isPlainInsert };
+    return { ...none, ...parts, isCaptured, needsClock, hasEvents: !isPlainInsert };
   }
 
   /**
@@ -119,9 +133,10 @@ export class SingleWriteFastPath {
     resultBytesMax: number,
     transaction: TransactionProgress | null,
   ): Done {
-    const { facts, write, readBack, inserts } = fastPlan as FastPlan;
+    const { facts, write, readBack, inserts, isCaptured } = fastPlan as FastPlan;
     this.hasWritten = false;
     const { statement } = write as PreparedStatement;
+    if (isCaptured) this.#capture.beforeInsert();
     const { changes, lastInsertRowid } = runWith(statement, this.#batch.values);
     this.hasWritten = true;
     statementMeter.addRows(changes);
@@ -132,6 +147,7 @@ export class SingleWriteFastPath {
     const isExact = found >= 0 && found <= Number.MAX_SAFE_INTEGER;
     this.hasLargeRowid = !isExact;
     const rowid = isExact ? found : (this.#lastRowid.get() ?? 0n);
+    if (isCaptured && inserted) this.#capture.afterInsert(rowid, transaction === null);
     if (transaction !== null) {
       this.#keys.noteWrite(facts);
       if (inserted) transaction.rowid = BigInt(rowid);

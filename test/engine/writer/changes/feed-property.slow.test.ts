@@ -68,7 +68,10 @@ test.for(SEEDS)("the feed of seed %i reproduces the tables, and changes no resul
   const any = () => (writes.random() < 0.08 ? writes.schemaChange() : writes.write());
   for (let count = 0; count < REQUESTS; count += 1) {
     for (const one of [leader, control]) one.timeMs += 1;
-    if (writes.random() < 0.8) script(any());
+    if (writes.random() < 0.3) {
+      const { sql, rows } = writes.repeatedInsert();
+      for (const args of rows) send(`${sql} -- ${args}`, (one) => one.batch([{ sql, args }]));
+    } else if (writes.random() < 0.75) script(any());
     else {
       const nested = () => mark("savepoint") && step(any()) && mark("rollbackTo");
       const isOpen = mark("begin") && step(any()) && (writes.random() < 0.5 || nested());

@@ -122,6 +122,14 @@ export class GeneratedWrites {
     );
   }
 
+  /** Only a statement with parameters that has run before takes the fast path. */
+  repeatedInsert(): { sql: string; rows: (number | null)[][] } {
+    const value = () => this.pick(null, 1, 2, 3, 4, 5, 6, 7, 8, 9);
+    const sql = `INSERT ${this.#or()} INTO ${this.#table()} (k, a, b, p) VALUES (?, ?, ?, ?)`;
+    const rows = [1, 2, 3].map(() => [value(), value(), value(), this.pick(null, null, value())]);
+    return { sql: sql + this.pick("", " RETURNING k, b"), rows };
+  }
+
   schemaChange(): string {
     const [table, name] = [this.#table(), `c${this.#names++}`];
     const added = this.pick("", `REAL DEFAULT ${this.pick("1", "'x'")}`, "AS (a || 'x')");
