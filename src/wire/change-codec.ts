@@ -38,19 +38,20 @@ export type Heading =
   | (TableHeading & { readonly event: "addColumns"; readonly added: number })
   | { readonly table: string; readonly event: "drop" };
 
-/**
- * A row of `READ_FEED`. One without a heading continues the data of the previous row, and one with
- * a cursor ends a batch.
- */
-export type FeedRow = [
+/** An item of a page, which is their packed values. One with a cursor ends a batch. */
+export type PageItem = [
   heading: string | null,
   data: Uint8Array | null,
   cursor: string | null,
-  timeMs: number | bigint,
-  flags: number | bigint,
+  timeMs: number,
+  isPartial: 0 | 1,
 ];
 
-export const FEED_FLAG = { isPartial: 1, isLast: 2 } as const;
+/**
+ * A row of `READ_FEED`. The pieces of all rows are the page, and the other columns are the same in
+ * each.
+ */
+export type PageRow = [piece: Uint8Array, cursor: string, isLast: number];
 
 /** Returns the end of the packed value that begins at `at`. */
 export function endOfValue(data: Buffer, at: number): number {
@@ -81,43 +82,45 @@ export function* splitChanges(data: Buffer): Generator<[change: Buffer, row: Buf
   }
 }
 
-/** Decodes a page of the feed. @param from the cursor with which it was read */
+/** Decodes a page of the feed, one batch at a time. */
 export function* decodeBatches(
-  rows: readonly FeedRow[],
-  from: string | null,
+  rows: readonly PageRow[],
   integers: IntegerMode,
 ): Generator<ChangeBatch> {
-  const headings = new Map<string, Heading>();
+  const page = Buffer.concat(rows.map(([piece]) => piece));
+  let at = 0;
+  const next = () => {
+    const start = at;
+    at = endOfValue(page, at);
+    return decodeValue(page, start, at, "auto");
+  };
+  let [heading, headingAt, headingEnd] = [null as Heading | null, 0, 0];
   let changes: Change[] = [];
-  for (let at = 0; at < rows.length; at += 1) {
-    const [text, first] = rows[at] as FeedRow;
-    const pieces = first === null ? [] : [first];
-    while (rows[at]?.[2] === null && rows[at + 1]?.[0] === null)
-      pieces.push(rows[++at]?.[1] as Uint8Array);
-    if (text !== null) {
-      const heading = headings.get(text) ?? JSON.parse(text);
-      headings.set(text, heading);
-      decodeChanges(heading, joined(pieces), integers, changes);
+  while (at < page.length) {
+    const dataAt = endOfValue(page, at);
+    // Most items have the heading of the previous one.
+    if (page.compare(page, headingAt, headingEnd, at, dataAt) !== 0) {
+      [headingAt, headingEnd] = [at, dataAt];
+      heading = JSON.parse((next() as string | null) ?? "null");
     }
-    const [, , cursor, timeMs, flags] = rows[at] as FeedRow;
-    if (cursor === null || cursor === from) continue;
-    const isPartial = (Number(flags) & FEED_FLAG.isPartial) !== 0;
+    at = endOfValue(page, dataAt);
+    if (heading !== null) decodeChanges(heading, page, dataAt + HEAD_BYTES, at, integers, changes);
+    const cursor = next() as string | null;
+    const timeMs = next() as number;
+    const isPartial = next() === 1;
+    if (cursor === null) continue;
     // The rows that are still to come include the changes that were left out.
-    if (changes.length > 0 || !isPartial)
-      yield { changes, cursor, isPartial, timeMs: Number(timeMs) };
+    if (changes.length > 0 || !isPartial) yield { changes, cursor, isPartial, timeMs };
     changes = [];
   }
-}
-
-function joined(pieces: readonly Uint8Array[]): Buffer {
-  const [first] = pieces;
-  return pieces.length === 1 && Buffer.isBuffer(first) ? first : Buffer.concat(pieces);
 }
 
 /** Appends the changes of a record to a list. */
 function decodeChanges(
   heading: Heading,
   data: Buffer,
+  start: number,
+  end: number,
   integers: IntegerMode,
   changes: Change[],
 ): void {
@@ -127,14 +130,15 @@ function decodeChanges(
   if (heading.event === "reset") {
     changes.push({ table, operation: "reset", columns, key, hasRows: heading.hasRows });
   } else if (heading.event === "addColumns") {
-    const added = decodeRow(data, 0, columns.slice(-heading.added), integers);
+    const added = decodeRow(data, start, columns.slice(-heading.added), integers);
     changes.push({ table, operation: "addColumns", columns, key, added });
   } else {
     const rowAt = (at: number) =>
       data[at] === TAG.null ? null : decodeRow(data, at + HEAD_BYTES, columns, integers);
-    for (let at = 0; at < data.length; ) {
+    for (let at = start; at < end; ) {
       const middle = endOfValue(data, at);
-      const [old, now] = [rowAt(at), rowAt(middle)];
+      const old = rowAt(at);
+      const now = rowAt(middle);
       const operation = old === null ? "insert" : now === null ? "delete" : "update";
       changes.push({ table, operation, key, old, new: now } as Change);
       at = endOfValue(data, middle);
@@ -168,8 +172,8 @@ function decodeValue(data: Buffer, at: number, end: number, integers: IntegerMod
     case TAG.int32:
       return toInteger(data.readInt32LE(at + 1), integers);
     case TAG.int64: {
-      const value = data.readBigInt64LE(at + 1);
-      return toInteger(Number.isSafeInteger(Number(value)) ? Number(value) : value, integers);
+      const value = data.readInt32LE(at + 5) * 2 ** 32 + data.readUInt32LE(at + 1);
+      return toInteger(Number.isSafeInteger(value) ? value : data.readBigInt64LE(at + 1), integers);
     }
     case TAG.real:
       return data.readDoubleLE(at + 1);

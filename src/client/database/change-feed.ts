@@ -23,7 +23,7 @@ import {
   resolveCallOptions,
 } from "../options/options.ts";
 import { Statement } from "../statement/statement.ts";
-import { untilStopped, waitForChange } from "../statement/watch.ts";
+import { pause, untilStopped, type WatchOptions, waitForChange } from "../statement/watch.ts";
 import { observe } from "../tracking/diagnostics.ts";
 import {
   type ChangesOptions,
@@ -33,6 +33,13 @@ import {
 } from "./all-feeds.ts";
 import { Databases } from "./databases.ts";
 import { readPage } from "./feed-page.ts";
+
+/**
+ * A consumer that has received this many transactions at once pauses, because each read makes the
+ * nodes commit, and so costs the writers their group commit.
+ */
+const BUSY_BATCHES = 16;
+const BUSY_PAUSE_MS = 50;
 
 /** Options of `ChangeFeed.follow`. */
 export interface FollowOptions extends CallOptions {
@@ -137,24 +144,29 @@ export class ChangeFeed {
   ): AsyncIterableIterator<ChangeBatch<R>> {
     checkNames("since", given, ["wait", ...CALL_NAMES]);
     if (typeof (cursor ?? "") !== "string") throw invalid("cursor", "must be a string");
+    return untilStopped(this.#client, resolveCallOptions(this.#options, given), (options) =>
+      this.#batches(cursor ?? null, wait, options),
+    ) as AsyncIterableIterator<ChangeBatch<R>>;
+  }
+
+  async *#batches(cursor: string | null, wait: boolean, options: WatchOptions) {
     const client = this.#client;
-    return untilStopped(
-      client,
-      resolveCallOptions(this.#options, given),
-      async function* (options) {
-        for (let from = cursor ?? null; ; ) {
-          const page = await readPage(client, from, options);
-          for (const batch of page.batches) {
-            options.signal.throwIfAborted();
-            yield batch as ChangeBatch<R>;
-          }
-          from = page.cursor;
-          if (!page.isLast) continue;
-          if (!wait) return;
-          await waitForChange(client, options, { ...page, tables: [FEED_TABLE] });
-        }
-      },
-    );
+    for (let page = await readPage(client, cursor, options); ; ) {
+      // The node reads the next page while the caller handles this one.
+      const next = page.isLast ? null : readPage(client, page.cursor, options);
+      next?.catch(() => {});
+      let count = 0;
+      for (const batch of page.batches) {
+        options.signal.throwIfAborted();
+        count += 1;
+        yield batch;
+      }
+      if (next === null && !wait) return;
+      if (next === null && count >= BUSY_BATCHES) await pause(BUSY_PAUSE_MS, options.signal);
+      else if (next === null)
+        await waitForChange(client, options, { ...page, tables: [FEED_TABLE] });
+      page = await (next ?? readPage(client, page.cursor, options));
+    }
   }
 
   /**

@@ -1,7 +1,7 @@
 /** Reads one page of a change feed, and decodes it into batches. */
 
 import { type ChangeBatch, READ_FEED } from "../../model/changes.ts";
-import { decodeBatches, FEED_FLAG, type FeedRow } from "../../wire/change-codec.ts";
+import { decodeBatches, type PageRow } from "../../wire/change-codec.ts";
 import { encodeStatement } from "../../wire/statement-codec.ts";
 import { FeedCall } from "../call/watch-call.ts";
 import type { Client } from "../core/client.ts";
@@ -29,12 +29,12 @@ export function readPage(
   const own = { ...options, consistency: "linearizable", raw: true, integers: "auto" } as const;
   return throughOutage(options.signal, async () => {
     const call = client.readWith(FeedCall, statement, own);
-    const rows = (await call.promise) as object[] as FeedRow[];
-    const [, , last, , flags] = rows.at(-1) as FeedRow;
+    const rows = (await call.promise) as object[] as PageRow[];
+    const [, last, isLast] = rows[0] as PageRow;
     return {
-      batches: decodeBatches(rows, cursor, options.integers),
-      cursor: last as string,
-      isLast: (Number(flags) & FEED_FLAG.isLast) !== 0,
+      batches: decodeBatches(rows, options.integers),
+      cursor: last,
+      isLast: isLast === 1,
       after: call.served?.index ?? 0,
       link: currentLink(call),
     };

@@ -15,10 +15,14 @@ export interface FeedCursor {
 
 const CURSOR = /^(\d{1,15})-(\d{1,10})(-r([\w-]*)(?:\.([\w-]+))?)?$/;
 
-export function encodeCursor({ position, mark, pending, after }: FeedCursor): string {
-  if (pending === null) return `${position}-${mark}`;
+export function encodeCursor(cursor: FeedCursor): string {
+  return `${cursor.position}-${cursor.mark}${suffixOf(cursor)}`;
+}
+
+export function suffixOf({ pending, after }: FeedCursor): string {
+  if (pending === null) return "";
   const tables = Buffer.from(pending.map((name) => `${name}\0`).join("")).toString("base64url");
-  return `${position}-${mark}-r${tables}${after === null ? "" : `.${after.toString("base64url")}`}`;
+  return `-r${tables}${after === null ? "" : `.${after.toString("base64url")}`}`;
 }
 
 /** @throws BalsaError INVALID_ARGUMENT */

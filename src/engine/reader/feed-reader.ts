@@ -9,13 +9,18 @@ import type { Database } from "better-sqlite3";
 import { cursorLost, FEED_TABLE, type FeedStatus, notFollowed } from "../../model/changes.ts";
 import { quoteName } from "../../model/tokenizer.ts";
 import {
-  FEED_FLAG,
-  type FeedRow,
   type Heading,
+  type PageItem,
+  type PageRow,
   splitChanges,
   type TableHeading,
 } from "../../wire/change-codec.ts";
-import { type FeedSettings, FeedTables, NEW_FEED } from "../shared/changes/feed-tables.ts";
+import {
+  type FeedPoint,
+  type FeedSettings,
+  FeedTables,
+  NEW_FEED,
+} from "../shared/changes/feed-tables.ts";
 import {
   collateOf,
   describeFollowed,
@@ -24,29 +29,40 @@ import {
   packedKey,
   packedRow,
 } from "../shared/changes/followed-table.ts";
-import { decodeCursor, encodeCursor, type FeedCursor } from "./feed-cursor.ts";
+import { decodeCursor, encodeCursor, type FeedCursor, suffixOf } from "./feed-cursor.ts";
 
 /** A page ends after this much. Only a transaction that is larger by itself is split. */
 const PAGE_BYTES = 512 * 1024;
-/** Larger data is sent as several rows, because a row of a result has a limit. */
+/** A page is sent in pieces, because a row of a result has a limit. */
 const PIECE_BYTES = 128 * 1024;
 
-type StoredRecord = [
-  position: number,
-  mark: number,
-  timeMs: number,
-  began: number,
-  heading: string,
-  data: Buffer,
-];
+interface StoredRecord {
+  readonly heading: string;
+  readonly data: Buffer;
+  readonly position: number;
+  readonly mark: number;
+  readonly time_ms: number;
+  /** Whether its transaction has a further record. */
+  readonly continues: 0 | 1;
+}
 
-const RECORDS = `SELECT position, mark, time_ms, began, heading, data FROM main.${FEED_TABLE}
-  WHERE position > ? ORDER BY position`;
+const RECORDS = `SELECT heading, data, position, mark, time_ms, began IS (
+    SELECT began FROM main.${FEED_TABLE} WHERE position > this.position ORDER BY position LIMIT 1
+  ) AS continues
+  FROM main.${FEED_TABLE} AS this WHERE position > :start AND position <= :end ORDER BY position`;
+/** The items of those records, and whether any is an event. */
+const ITEMS = `SELECT balsa_pack_all(heading, data,
+    iif(continues AND position < :end, NULL, position || '-' || mark || :suffix),
+    time_ms, position = :end AND continues), max(instr(heading, '"event":'))
+  FROM (${RECORDS})`;
+/** A page ends before the transaction that would overfill it, unless that is its first. */
+const PAGE_END = `SELECT iif(began > :start, began, position) FROM main.${FEED_TABLE}
+  WHERE position >= :start + ${PAGE_BYTES} ORDER BY position LIMIT 1`;
 
 export class FeedReader {
   readonly #database: Database;
   readonly #feed: FeedTables;
-  #rows: FeedRow[] = [];
+  #items: PageItem[] = [];
 
   constructor(database: Database) {
     this.#database = database;
@@ -64,27 +80,54 @@ export class FeedReader {
   }
 
   /**
-   * The last row always has a cursor. A transaction must be open.
+   * A transaction must be open.
    * @param given null to begin with the current rows
    * @throws BalsaError CURSOR_LOST, REFUSED or INVALID_ARGUMENT
    */
-  page(given: string | null): FeedRow[] {
+  page(given: string | null): PageRow[] {
     const settings = this.#feed.settings();
     const known = given === null ? null : decodeCursor(given);
     if (settings === null) throw known === null ? notFollowed() : cursorLost("replaced");
-    const rows: FeedRow[] = [];
-    this.#rows = rows;
-    try {
-      const cursor = known === null ? this.#start(settings) : this.#check(known);
-      if (this.#addChanges(cursor)) {
-        this.#addTableRows(cursor);
-        const isLast = (cursor.pending?.length ?? 0) === 0;
-        this.#endBatch(cursor, this.#feed.tail().timeMs, isLast ? FEED_FLAG.isLast : 0);
-      }
-      return rows;
-    } finally {
-      this.#rows = [];
+    this.#feed.loadFunctions();
+    this.#items = [];
+    const cursor = known === null ? this.#start(settings) : this.#check(known);
+    const tail = this.#feed.tail();
+    const start = cursor.position;
+    const end = this.#feed.prepared<number>(PAGE_END).pluck().get({ start }) ?? tail.position;
+    const page = (known && this.#unfiltered(cursor, end)) ?? this.#filtered(cursor, end, tail);
+    const isLast = end === tail.position && (cursor.pending?.length ?? 0) === 0;
+    return Array.from({ length: Math.max(1, Math.ceil(page.length / PIECE_BYTES)) }, (_, at) => [
+      page.subarray(at * PIECE_BYTES, (at + 1) * PIECE_BYTES),
+      encodeCursor(cursor),
+      Number(isLast),
+    ]);
+  }
+
+  /** Lets SQLite build the page. Returns null if the consumer has rows to receive, or may have. */
+  #unfiltered(cursor: FeedCursor, end: number): Buffer | null {
+    const { position: start, pending } = cursor;
+    if (pending !== null && pending.length > 0) return null;
+    const select = this.#feed.prepared<[Buffer | null, number | null]>(ITEMS).raw();
+    const [page, hasEvent] = select.get({ start, end, suffix: suffixOf(cursor) }) ?? [];
+    if (hasEvent && pending !== null) return null;
+    Object.assign(cursor, this.#feed.from(end));
+    return page ?? Buffer.alloc(0);
+  }
+
+  #filtered(cursor: FeedCursor, end: number, tail: FeedPoint): Buffer {
+    const records = this.#feed.prepared<StoredRecord>(RECORDS).all({ start: cursor.position, end });
+    for (const { heading, data, position, mark, time_ms, continues } of records) {
+      this.#add(heading, this.#visiblePart(cursor, heading, data));
+      Object.assign(cursor, { position, mark });
+      if (!continues || position === end) this.#endBatch(cursor, time_ms, continues);
     }
+    if (end === tail.position) {
+      this.#addTableRows(cursor);
+      this.#endBatch(cursor, tail.timeMs, 0);
+    }
+    const pack = "SELECT balsa_pack(?, ?, ?, CAST(? AS INTEGER), CAST(? AS INTEGER))";
+    const select = this.#feed.prepared<Buffer>(pack).pluck();
+    return Buffer.concat(this.#items.splice(0).map((item) => select.get(...item) as Buffer));
   }
 
   #start(settings: FeedSettings): FeedCursor {
@@ -104,32 +147,6 @@ export class FeedReader {
     throw cursorLost(cursor.position < this.#feed.anchor().position ? "expired" : "replaced");
   }
 
-  /** @returns whether it has reached the end of the feed */
-  #addChanges(cursor: FeedCursor): boolean {
-    const start = cursor.position;
-    const records: StoredRecord[] = [];
-    let next: StoredRecord | undefined;
-    for (const record of this.#feed.prepared<StoredRecord>(RECORDS).raw().iterate(start)) {
-      const [last = start, , , began] = records.at(-1) ?? [];
-      // This measures the page at the start of a transaction, and otherwise the transaction.
-      const from = record[3] === began ? Math.max(began, start) : start;
-      if (last - from >= PAGE_BYTES) {
-        next = record;
-        break;
-      }
-      records.push(record);
-    }
-    for (const [at, [position, mark, timeMs, began, heading, data]] of records.entries()) {
-      this.#add(heading, this.#visiblePart(cursor, heading, data));
-      cursor.position = position;
-      cursor.mark = mark;
-      const continues = (records[at + 1] ?? next)?.[3] === began;
-      if (!continues) this.#endBatch(cursor, timeMs, 0);
-      else if (at === records.length - 1) this.#endBatch(cursor, timeMs, FEED_FLAG.isPartial);
-    }
-    return next === undefined;
-  }
-
   /** Leaves out the changes of rows that have not been sent, and notes the tables to send. */
   #visiblePart(cursor: FeedCursor, text: string, data: Buffer): Buffer {
     const { pending, after } = cursor;
@@ -143,7 +160,6 @@ export class FeedReader {
     }
     if (heading.event !== undefined || at < 0) return data;
     if (at > 0 || after === null) return data.subarray(0, 0);
-    this.#feed.loadFunctions();
     const positions = heading.key.map((name) => heading.columns.indexOf(name));
     if (heading.isKeyNullable === true) positions.push(heading.columns.length);
     const values = positions.map((position) => `balsa_unpack(:row, ${position})`);
@@ -177,7 +193,6 @@ export class FeedReader {
   #addTableRows(cursor: FeedCursor): void {
     const { pending } = cursor;
     if (pending === null || pending.length === 0) return;
-    this.#feed.loadFunctions();
     // A client can put any name into a cursor.
     const followed = listFollowed(this.#database, this.#feed.settings() ?? NEW_FEED);
     for (let bytes = 0; pending.length > 0 && bytes < PAGE_BYTES; ) {
@@ -215,18 +230,12 @@ export class FeedReader {
   }
 
   #add(heading: string, data: Buffer | null): void {
-    if (data === null || data.length <= PIECE_BYTES)
-      return void this.#rows.push([heading, data, null, 0, 0]);
-    for (let at = 0; at < data.length; at += PIECE_BYTES)
-      this.#rows.push([at === 0 ? heading : null, data.subarray(at, at + PIECE_BYTES), null, 0, 0]);
+    this.#items.push([heading, data, null, 0, 0]);
   }
 
-  #endBatch(cursor: FeedCursor, timeMs: number, flags: number): void {
-    if (this.#rows.length === 0) this.#rows.push([null, null, null, 0, 0]);
-    const isCopying = (cursor.pending?.length ?? 0) > 0;
-    const row = this.#rows.at(-1) as FeedRow;
-    row[2] = encodeCursor(cursor);
-    row[3] = timeMs;
-    row[4] = isCopying ? flags | FEED_FLAG.isPartial : flags;
+  #endBatch(cursor: FeedCursor, timeMs: number, continues: 0 | 1): void {
+    const [heading = null, data = null] = this.#items.pop() ?? [];
+    const isPartial = (cursor.pending?.length ?? 0) > 0 ? 1 : continues;
+    this.#items.push([heading, data, encodeCursor(cursor), timeMs, isPartial]);
   }
 }

@@ -260,7 +260,7 @@ export class ReadExecutor {
   #readFeed({ sql, args }: BoundStatement): ReadChunk {
     const isPage = sql === READ_FEED;
     // This provides the columns.
-    const prepared = this.prepare(isPage ? "SELECT 1, 2, 3, 4, 5" : "SELECT 1");
+    const prepared = this.prepare(isPage ? "SELECT 1, 2, 3" : "SELECT 1");
     statementMeter.compiled();
     const [cursor = null] = args.kind === "positional" ? args.values : [];
     const isOwn = !this.#database.inTransaction;

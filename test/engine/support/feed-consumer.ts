@@ -6,7 +6,7 @@ import { withDatabaseFile } from "../../../src/engine/shared/sqlite/database-fil
 import { type ChangeBatch, READ_FEED } from "../../../src/model/changes.ts";
 import { quoteName } from "../../../src/model/tokenizer.ts";
 import type { Row } from "../../../src/model/value.ts";
-import { decodeBatches, FEED_FLAG, type FeedRow } from "../../../src/wire/change-codec.ts";
+import { decodeBatches, type PageRow } from "../../../src/wire/change-codec.ts";
 import { FeedCopy, sortedRows } from "../../support/feed-copy.ts";
 import { openReader, readAll } from "./engine-harness.ts";
 
@@ -24,12 +24,12 @@ export class FeedConsumer {
 
   /** Reads one page. */
   page(): ChangeBatch[] {
-    const rows = readAll(this.#reader, READ_FEED, [this.cursor]).map(Object.values) as FeedRow[];
-    const batches = [...decodeBatches(rows, this.cursor, "bigint")];
+    const rows = readAll(this.#reader, READ_FEED, [this.cursor]).map(Object.values) as PageRow[];
+    const batches = [...decodeBatches(rows, "bigint")];
     for (const { changes } of batches) this.copy.apply(changes);
-    const [, , cursor, , flags] = rows.at(-1) as FeedRow;
+    const [, cursor, isLast] = rows[0] as PageRow;
     this.cursor = cursor;
-    this.isLast = (Number(flags) & FEED_FLAG.isLast) !== 0;
+    this.isLast = isLast === 1;
     return batches;
   }
 

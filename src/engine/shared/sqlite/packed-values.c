@@ -38,18 +38,45 @@ static sqlite3_int64 pack_one(unsigned char *to, sqlite3_value *value) {
   return 1LL + head_bytes + length;
 }
 
+typedef struct {
+  unsigned char *bytes;
+  sqlite3_int64 used, size;
+} Packed;
+
+/* Returns 0 without memory. */
+static int append(Packed *packed, int count, sqlite3_value **values) {
+  sqlite3_int64 needed = packed->used + 1;
+  for (int at = 0; at < count; at++) {
+    const sqlite3_int64 bytes = pack_one(NULL, values[at]);
+    if (bytes < 0) return 0;
+    needed += bytes;
+  }
+  if (needed > packed->size) {
+    unsigned char *larger = sqlite3_realloc64(packed->bytes, needed + packed->used);
+    if (larger == NULL) return 0;
+    packed->bytes = larger;
+    packed->size = needed + packed->used;
+  }
+  for (int at = 0; at < count; at++) packed->used += pack_one(packed->bytes + packed->used, values[at]);
+  return 1;
+}
+
 /* balsa_pack(value, ...) returns the blob. */
 static void pack(sqlite3_context *context, int count, sqlite3_value **args) {
-  sqlite3_int64 size = 0, used = 0;
-  for (int at = 0; at < count; at++) {
-    const sqlite3_int64 bytes = pack_one(NULL, args[at]);
-    if (bytes < 0) return sqlite3_result_error_nomem(context);
-    size += bytes;
-  }
-  unsigned char *packed = sqlite3_malloc64(size + 1);
-  if (packed == NULL) return sqlite3_result_error_nomem(context);
-  for (int at = 0; at < count; at++) used += pack_one(packed + used, args[at]);
-  sqlite3_result_blob64(context, packed, size, sqlite3_free);
+  Packed packed = {0};
+  if (append(&packed, count, args)) sqlite3_result_blob64(context, packed.bytes, packed.used, sqlite3_free);
+  else sqlite3_result_error_nomem(context);
+}
+
+/* The aggregate balsa_pack_all(value, ...) returns one blob for all rows, or NULL if there is none. */
+static void pack_row(sqlite3_context *context, int count, sqlite3_value **args) {
+  Packed *packed = sqlite3_aggregate_context(context, sizeof *packed);
+  if (packed == NULL || !append(packed, count, args)) sqlite3_result_error_nomem(context);
+}
+
+static void finish_rows(sqlite3_context *context) {
+  Packed *packed = sqlite3_aggregate_context(context, 0);
+  if (packed != NULL) sqlite3_result_blob64(context, packed->bytes, packed->used, sqlite3_free);
 }
 
 /* balsa_unpack(blob, n) returns the value at position n, or NULL if the blob has none. */
@@ -82,6 +109,7 @@ int balsa_packing_init(sqlite3 *db, char **error, const sqlite3_api_routines *ap
   SQLITE_EXTENSION_INIT2(api);
   const int flags = SQLITE_UTF8 | SQLITE_DETERMINISTIC | SQLITE_DIRECTONLY;
   sqlite3_create_function(db, "balsa_pack", -1, flags, NULL, pack, NULL, NULL);
+  sqlite3_create_function(db, "balsa_pack_all", -1, flags, NULL, NULL, pack_row, finish_rows);
   sqlite3_create_function(db, "balsa_unpack", 2, flags, NULL, unpack, NULL, NULL);
   return SQLITE_OK_LOAD_PERMANENTLY;
 }
