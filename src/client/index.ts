@@ -1,6 +1,6 @@
 /** The "balsa" entry point: the client and its types. */
 
-export type { Change, ChangeBatch, FeedStatus, RowChange, SchemaChange } from "../model/changes.ts";
+export type { Change, ChangeBatch, FeedStatus, RowChange, TableEvent } from "../model/changes.ts";
 export type {
   DatabaseLimits,
   DatabaseLimitsChange,

@@ -21,7 +21,7 @@ export type RowChange<R = Row> = {
  * - `addColumns`: every row has gained the values in `added`.
  * - `drop`: the table is gone, or no longer followed.
  */
-export type SchemaChange = { readonly table: string } & (
+export type TableEvent = { readonly table: string } & (
   | {
       readonly operation: "reset";
       readonly columns: readonly string[];
@@ -39,7 +39,7 @@ export type SchemaChange = { readonly table: string } & (
 );
 
 /** An item of the change feed. */
-export type Change<R = Row> = RowChange<R> | SchemaChange;
+export type Change<R = Row> = RowChange<R> | TableEvent;
 
 /** One transaction of a change feed, or a part of a large one. */
 export interface ChangeBatch<R = Row> {

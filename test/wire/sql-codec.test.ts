@@ -551,6 +551,8 @@ test("a status response survives a round trip", () => {
     appliedIndex: 1,
     lagMs: 0,
     databaseBytes: 2 ** 35,
+    feedBytes: 2 ** 33,
+    feedOldestMs: 1_700_000_000_000,
     clusterId: "c",
     version: "v",
     address: "a:1",

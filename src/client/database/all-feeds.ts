@@ -1,4 +1,4 @@
-/** Follows the change feeds of many databases in one loop (docs/guides/changes.md#many-databases). */
+/** Follows the feeds of many databases in one loop (docs/guides/changes.md#many-databases). */
 
 import { type ChangeBatch, cursorLost, FEED_TABLE } from "../../model/changes.ts";
 import { BalsaError } from "../../model/errors.ts";

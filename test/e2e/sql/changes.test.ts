@@ -2,14 +2,7 @@
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import {
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readFileSync,
-  symlinkSync,
-  writeFileSync,
-} from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
@@ -18,6 +11,7 @@ import type { ChangeBatch, Database } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/in-process.ts";
+import { blocksRunBy } from "../../support/documents/guide-blocks.ts";
 import { FeedCopy, sortedRows } from "../../support/feed-copy.ts";
 
 const ROOT = join(import.meta.dirname, "../../..");
@@ -152,11 +146,8 @@ test("balsa changes prints JSON Lines from a cursor", async () => {
 });
 
 test("the guide's warehouse equals 100 databases after a kill, a new customer and a drop", async () => {
-  const guide = readFileSync(join(ROOT, "docs/guides/changes.md"), "utf8");
-  writeFileSync(
-    join(home, "warehouse.mjs"),
-    /\/\/ warehouse\.js\n(.*?)\n```/s.exec(guide)?.[1] ?? "",
-  );
+  const [program] = blocksRunBy("docs/guides/changes.md", import.meta.filename);
+  writeFileSync(join(home, "warehouse.mjs"), program?.text ?? "");
   mkdirSync(join(home, "node_modules"));
   symlinkSync(ROOT, join(home, "node_modules/balsa"));
   symlinkSync(join(ROOT, "node_modules/better-sqlite3"), join(home, "node_modules/better-sqlite3"));

@@ -90,6 +90,10 @@ export class Leader {
     this.#autoVacuum = AUTO_VACUUM[plan.seed % AUTO_VACUUM.length] ?? "none";
     if (this.#autoVacuum !== "none") coverage.add("event: leader with auto_vacuum");
     this.#core = this.#open();
+    // Following tables must change no result, and give every node the same feed.
+    if (plan.seed % 2 === 0) return;
+    this.#execute(encodeScript("PRAGMA follow_changes('*')"), false);
+    this.commit();
   }
 
   #open(): StateMachine {

@@ -23,7 +23,7 @@ export function factsOf(path: string): FileFacts {
     const beneath = database
       .prepare<unknown[], string>(
         `SELECT name FROM pragma_table_list WHERE schema = 'main'
-         AND (type = 'shadow' OR name = 'balsa_session') AND ${KEEP_TABLES} ORDER BY 1`,
+         AND (type = 'shadow' OR name IN ('balsa_session', 'balsa_change')) AND ${KEEP_TABLES} ORDER BY 1`,
       )
       .pluck()
       .all();

@@ -11,7 +11,7 @@ import type { FeedSettings } from "./feed-tables.ts";
 /** SQLite passes at most 1,000 arguments to a function, and a row may need one more. */
 const COLUMNS_MAX = 999;
 
-export interface Column {
+export interface FeedColumn {
   readonly name: string;
   readonly type: string;
   readonly pk: number;
@@ -29,9 +29,9 @@ export interface UniqueIndex {
   readonly parts: readonly { readonly name: string | null; readonly coll: string }[];
 }
 
-export interface FollowedTable {
+export interface FeedTable {
   readonly heading: TableHeading;
-  readonly columns: readonly Column[];
+  readonly columns: readonly FeedColumn[];
   readonly uniques: readonly UniqueIndex[];
   /** A name of the rowid, or null for a WITHOUT ROWID table. */
   readonly rowid: string | null;
@@ -88,10 +88,10 @@ export function cannotFollow(table: string, why: string): BalsaError {
 }
 
 /** @throws BalsaError REFUSED if the table cannot be followed */
-export function describeFollowed(database: Database, table: string): FollowedTable {
+export function describeFollowed(database: Database, table: string): FeedTable {
   const all = <R>(sql: string, name: string) =>
     database.prepare<[string], R>(sql).safeIntegers(false).all(name);
-  const columns = all<Column>(
+  const columns = all<FeedColumn>(
     `SELECT name, type, pk, "notnull", dflt_value, hidden FROM temp.pragma_table_xinfo(?, 'main')`,
     table,
   );
@@ -119,7 +119,7 @@ export function describeFollowed(database: Database, table: string): FollowedTab
   const key = primary?.parts.map(({ name }) => name ?? "") ?? [rowid ?? ""];
   const collations = primary?.parts.map(({ coll }) => coll.toUpperCase()) ?? [];
   const names = columns.map(({ name }) => name);
-  const isNullable = ({ name, notnull }: Column) => notnull === 0 && key.includes(name);
+  const isNullable = ({ name, notnull }: FeedColumn) => notnull === 0 && key.includes(name);
   const heading: TableHeading = {
     table,
     columns: primary === undefined && alias === undefined ? [...key, ...names] : names,
@@ -134,18 +134,18 @@ export function describeFollowed(database: Database, table: string): FollowedTab
  * Returns the expressions that identify a row. See `TableHeading.isKeyNullable` for the last one.
  * @param prefix such as `NEW.`
  */
-export function keyValues({ heading, rowid }: FollowedTable, prefix = ""): string[] {
+export function keyValues({ heading, rowid }: FeedTable, prefix = ""): string[] {
   const values = heading.key.map((name) => prefix + quoteName(name));
   if (heading.isKeyNullable !== true) return values;
   const hasNull = values.map((value) => `${value} IS NULL`).join(" OR ");
   return [...values, `CASE WHEN ${hasNull} THEN ${prefix}${quoteName(rowid ?? "")} END`];
 }
 
-export function packedKey(table: FollowedTable, prefix = ""): string {
+export function packedKey(table: FeedTable, prefix = ""): string {
   return `balsa_pack(${keyValues(table, prefix).join()})`;
 }
 
-export function packedRow(table: FollowedTable): string {
+export function packedRow(table: FeedTable): string {
   const { columns, key } = table.heading;
   return `balsa_pack(${[...columns.map(quoteName), ...keyValues(table).slice(key.length)].join()})`;
 }

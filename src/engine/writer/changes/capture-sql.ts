@@ -16,7 +16,7 @@ import {
 } from "../../../model/tokenizer.ts";
 import {
   collateOf,
-  type FollowedTable,
+  type FeedTable,
   packedKey,
   packedRow,
   type UniqueIndex,
@@ -46,14 +46,14 @@ export function triggerName(id: number, event: TriggerEvent): string {
 
 export class CaptureSql {
   readonly #id: number;
-  readonly #table: FollowedTable;
+  readonly #table: FeedTable;
   /** The name under which statements refer to the table. `NEW` and `OLD` must stay free. */
   readonly #alias: string;
   readonly #from: string;
   readonly #uniques: readonly UniqueKey[];
 
   /** @param id a positive number that identifies the table in `balsa_touched` */
-  constructor(id: number, table: FollowedTable) {
+  constructor(id: number, table: FeedTable) {
     const name = table.heading.table;
     this.#id = id;
     this.#table = table;

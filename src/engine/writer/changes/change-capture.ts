@@ -15,7 +15,7 @@ import { type FeedPoint, FeedTables } from "../../shared/changes/feed-tables.ts"
 import {
   cannotFollow,
   describeFollowed,
-  type FollowedTable,
+  type FeedTable,
   type ListedTable,
   listFollowed,
 } from "../../shared/changes/followed-table.ts";
@@ -40,14 +40,14 @@ interface CapturedRow {
   /** In lowercase. */
   readonly name: string;
   readonly definition: string;
-  /** A `FollowedTable` as JSON. */
+  /** A `FeedTable` as JSON. */
   readonly description: string;
   /** 0 once the table has been dropped or altered, which takes its triggers away. */
   readonly hasTriggers: number;
 }
 
 interface Captured {
-  readonly table: FollowedTable;
+  readonly table: FeedTable;
   readonly heading: string;
   readonly changes: Statement<[number], [order: number, change: Buffer]>;
   insertion?: Statement<[number | bigint], Buffer>;
@@ -76,7 +76,7 @@ export class ChangeCapture {
   #mayReplace: 0 | 1 | null = 0;
   /** The feed's position before the transaction, or null if it has appended nothing. */
   #began: number | null = null;
-  /** The end of the feed, while only inserts on the fast path have run, which no savepoint undoes. */
+  /** The end of the feed, while only single inserts have run, which no savepoint undoes. */
   #tail: FeedPoint | null = null;
 
   /** No transaction may be open. */
@@ -196,9 +196,7 @@ export class ChangeCapture {
     const known = this.#cache.get(id);
     if (known !== undefined) return known;
     const stored = "SELECT description FROM temp.balsa_captured WHERE id = ?";
-    const table: FollowedTable = JSON.parse(
-      this.feed.prepared<string>(stored).pluck().get(id) ?? "",
-    );
+    const table: FeedTable = JSON.parse(this.feed.prepared<string>(stored).pluck().get(id) ?? "");
     const changes = this.#database
       .prepare<[number], [number, Buffer]>(new CaptureSql(id, table).changes)
       .safeIntegers(false)
@@ -258,7 +256,7 @@ export class ChangeCapture {
     for (const row of before.values()) {
       if (names.has(row.name)) continue;
       this.#forget(row.id);
-      const { table } = (JSON.parse(row.description) as FollowedTable).heading;
+      const { table } = (JSON.parse(row.description) as FeedTable).heading;
       if (settings !== null) this.#appendEvent({ table, event: "drop" });
     }
     for (const listed of followed) {
@@ -295,7 +293,7 @@ export class ChangeCapture {
       }));
   }
 
-  #capture({ name, definition }: ListedTable): FollowedTable {
+  #capture({ name, definition }: ListedTable): FeedTable {
     const table = describeFollowed(this.#database, name);
     const id = this.#nextId++;
     const sql = new CaptureSql(id, table);
@@ -323,7 +321,7 @@ export class ChangeCapture {
   }
 
   /** A table that has kept its triggers can only have gained columns, or changed its indexes. */
-  #report(before: FollowedTable | undefined, table: FollowedTable): void {
+  #report(before: FeedTable | undefined, table: FeedTable): void {
     const added = table.columns.slice(before?.columns.length);
     const isSameKey = JSON.stringify(before?.heading.key) === JSON.stringify(table.heading.key);
     if (!isSameKey || added.some(({ hidden }) => hidden !== 0)) return this.#appendReset(table);
@@ -337,7 +335,7 @@ export class ChangeCapture {
     this.#appendEvent({ ...table.heading, event: "addColumns", added: added.length }, data);
   }
 
-  #appendReset({ heading }: FollowedTable): void {
+  #appendReset({ heading }: FeedTable): void {
     const any = this.#database.prepare(`SELECT 1 FROM main.${quoteName(heading.table)} LIMIT 1`);
     this.#appendEvent({ ...heading, event: "reset", hasRows: any.get() !== undefined });
   }

@@ -27,13 +27,13 @@ import {
   databasesDirectory,
 } from "../../shared/tables/catalog.ts";
 import type { MoveTable } from "../../shared/tables/move-table.ts";
-import { FeedSurvey } from "../changes/feed-survey.ts";
 import type { WholeEntry } from "../database/chain-joiner.ts";
 import type { Difference } from "../database/commands.ts";
 import type { DatabaseAction, ReplicatedDatabase } from "../database/replicated-database.ts";
 import type { WriterConnection } from "../database/writer-connection.ts";
 import type { SpaceGuard } from "../request/space-guard.ts";
 import { ChecksumSurvey } from "./checksum-survey.ts";
+import { FeedSurvey } from "./feed-survey.ts";
 import {
   AHEAD,
   CHANGED,

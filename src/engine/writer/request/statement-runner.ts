@@ -24,7 +24,6 @@ import {
   usesConnectionState,
 } from "../../shared/statement/statement-rules.ts";
 import type { ConnectionValues } from "../determinism/connection-values.ts";
-import { isForeignKeyError } from "../execution/foreign-keys.ts";
 import { type RequestProgress, resultTooLarge } from "./request-outcome.ts";
 
 interface RunnerParts {
@@ -77,7 +76,9 @@ export class StatementRunner {
       if (counts && isViolation(error)) progress.changes = this.#values.changes;
       // As in SQLite, last_insert_rowid() keeps the rowid of a row that was rolled back.
       const isUnstored =
-        isForeignKeyError(error) && isCapturedSingleInsert(this.#database, prepared);
+        isViolation(error) &&
+        error.code === "SQLITE_CONSTRAINT_FOREIGNKEY" &&
+        isCapturedSingleInsert(this.#database, prepared);
       if (isSet && rule !== "keeps" && !isUnstored) progress.rowid = this.#values.readRowid();
       throw error;
     }

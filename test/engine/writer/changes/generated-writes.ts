@@ -103,8 +103,9 @@ export class GeneratedWrites {
   /** Multi-row writes order their rows, because SQLite may otherwise choose any order. */
   write(): string {
     const table = this.#table();
+    const parent = () => this.pick("NULL", "NULL", this.#key());
     const row = () =>
-      `(${this.pick(this.#key(), this.#key(), "NULL")}, ${this.#value()}, ${this.#value()}, ${this.pick("NULL", "NULL", this.#key())})`;
+      `(${[this.pick(this.#key(), this.#key(), "NULL"), this.#value(), this.#value(), parent()]})`;
     const rows = Array.from({ length: this.pick(1, 1, 2, 4) }, row).join();
     const insert = `INTO ${table} (k, a, b, p) VALUES ${rows}`;
     const where = this.pick("", `WHERE k = ${this.#key()}`, `WHERE +a > ${this.#value()}`);

@@ -3,6 +3,7 @@
  * changes to expire (docs/decisions/changes.md#retention).
  */
 
+import { existsSync } from "node:fs";
 import { isStagingName } from "../../../model/databases.ts";
 import type { FeedUsage } from "../../../ports/engine.ts";
 import { type FeedSize, FeedTables } from "../../shared/changes/feed-tables.ts";
@@ -83,8 +84,10 @@ export class FeedSurvey {
     };
     try {
       if (open !== undefined) return read(open.requests.capture.feed);
-      const options = { readonly: true, timeout: 0 };
-      withDatabaseFile(this.#databases.pathOf(id), options, (file) => read(new FeedTables(file)));
+      const path = this.#databases.pathOf(id);
+      // Only a connection that may write removes its empty WAL, but it would checkpoint any other.
+      const options = { readonly: existsSync(`${path}-wal`), timeout: 0 };
+      withDatabaseFile(path, options, (file) => read(new FeedTables(file)));
     } catch (error) {
       // Other checks report a damaged file, and its next write adds it again.
       if (!isSqliteError(error)) throw error;
