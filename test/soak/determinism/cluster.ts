@@ -82,7 +82,12 @@ export class Leader {
   #id = 0;
   #outcomes: ExecuteOutcome[] = [];
 
-  constructor(plan: Plan, directory: Directory, coverage: Coverage) {
+  constructor(
+    plan: Plan,
+    directory: Directory,
+    coverage: Coverage,
+    followsTables = plan.seed % 2 === 1,
+  ) {
     this.#directory = directory;
     this.#coverage = coverage;
     this.#random = new RandomChoices(plan.seed ^ 0x5eed);
@@ -90,8 +95,7 @@ export class Leader {
     this.#autoVacuum = AUTO_VACUUM[plan.seed % AUTO_VACUUM.length] ?? "none";
     if (this.#autoVacuum !== "none") coverage.add("event: leader with auto_vacuum");
     this.#core = this.#open();
-    // Following tables must change no result, and give every node the same feed.
-    if (plan.seed % 2 === 0) return;
+    if (!followsTables) return;
     this.#execute(encodeScript("PRAGMA follow_changes('*')"), false);
     this.commit();
   }

@@ -107,7 +107,9 @@ class Comparison {
     this.#plan = plan;
     this.#directory = directory;
     this.#coverage = coverage;
-    this.#leader = new Leader({ seed: plan.seed, steps: [] }, directory, coverage);
+    // This finds the differences that docs/SQL.md lists under "Followed tables".
+    const followsTables = process.env["BALSA_FOLLOW"] === "1";
+    this.#leader = new Leader({ seed: plan.seed, steps: [] }, directory, coverage, followsTables);
     this.#eachTime = eachTime;
   }
 
