@@ -125,6 +125,6 @@ export function refusalOfCapture(message: string): BalsaError | null {
   const text =
     `the change feed cannot tell which rows of "${table}" REPLACE would delete, because a unique ` +
     "value is known only once the row is stored, as with a default in place of NULL, or a value " +
-    "that is computed from a new rowid: give the value explicitly, or use ON CONFLICT DO UPDATE";
+    "that depends on a new or random rowid: give the value explicitly, or use ON CONFLICT DO UPDATE";
   return new BalsaError("REFUSED", text, { facts: { table } });
 }

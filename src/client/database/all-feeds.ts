@@ -14,7 +14,7 @@ import {
   invalid,
   resolveCallOptions,
 } from "../options/options.ts";
-import { isTransient, untilStopped, type WatchOptions } from "../statement/watch.ts";
+import { isTransient, pause, untilStopped, type WatchOptions } from "../statement/watch.ts";
 import { DatabaseChanges } from "./database-changes.ts";
 import { Databases } from "./databases.ts";
 import { type FeedPage, readPage } from "./feed-page.ts";
@@ -44,6 +44,7 @@ export interface DatabaseChangeBatch<R = Row> extends ChangeBatch<R> {
 }
 
 const CONCURRENT_READS = 8;
+const [RETRY_MS, MISSES_MAX] = [50, 8];
 
 export function followDatabases<R>(
   databases: Databases,
@@ -68,6 +69,8 @@ class AllFeeds {
   readonly #cursors: Map<string, string>;
   /** The databases to read, in turn. */
   readonly #due: Set<string>;
+  /** How often each database has not been found. */
+  readonly #misses = new Map<string, number>();
   #failure: unknown = null;
   #wake = (): void => {};
 
@@ -143,6 +146,7 @@ class AllFeeds {
         yield { database, ...batch };
       }
       this.#cursors.set(database, page.cursor);
+      this.#misses.delete(database);
       if (!page.isLast) this.#due.add(database);
     }
   }
@@ -156,9 +160,18 @@ class AllFeeds {
     } catch (error) {
       if (!(error instanceof BalsaError)) throw error;
       const isGone = error.code === "NO_SUCH_DATABASE";
+      if (cursor === null && isGone) this.#retry(name);
       if (cursor === null && (isGone || error.facts["reason"] === "notFollowed")) return null;
       throw isGone ? cursorLost("dropped") : error;
     }
+  }
+
+  /** A shard lists a new database before clients can find it there. */
+  #retry(name: string): void {
+    const attempts = (this.#misses.get(name) ?? 0) + 1;
+    if (attempts > MISSES_MAX) return void this.#misses.delete(name);
+    this.#misses.set(name, attempts);
+    void pause(RETRY_MS * 2 ** attempts, this.#options.signal).then(() => this.#add([name]));
   }
 
   async #startOver(database: string, cause: unknown): Promise<null> {

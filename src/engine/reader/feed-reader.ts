@@ -7,7 +7,7 @@
 
 import type { Database } from "better-sqlite3";
 import { cursorLost, FEED_TABLE, type FeedStatus, notFollowed } from "../../model/changes.ts";
-import { quoteName } from "../../model/tokenizer.ts";
+import { foldCase, quoteName } from "../../model/tokenizer.ts";
 import {
   type Heading,
   type PageItem,
@@ -152,7 +152,7 @@ export class FeedReader {
     const { pending, after } = cursor;
     if (pending === null || (pending.length === 0 && !text.includes('"event"'))) return data;
     const heading: Heading = JSON.parse(text);
-    const at = pending.findIndex((name) => name.toLowerCase() === heading.table.toLowerCase());
+    const at = pending.findIndex((name) => foldCase(name) === foldCase(heading.table));
     if (heading.event === "reset" || heading.event === "drop") {
       if (at >= 0) pending.splice(at, 1);
       if (at === 0) cursor.after = null;

@@ -131,6 +131,19 @@ test("the changes of an idle, read-only database expire, and the status shows th
   expect((await run("status")).out).toMatch(/change feeds: .*oldest change at \d{4}/);
 });
 
+test("a feed does not count toward maxBytes, and keeps a new transaction beyond its size", async () => {
+  const shop = await customer("limited");
+  await db.databases.setLimits("limited", { maxBytes: 4 * 2 ** 20 });
+  const cursor = await shop.changes.cursor();
+  await shop.exec("INSERT INTO invoice VALUES (1, zeroblob(2000000))");
+  await shop.exec("UPDATE invoice SET total = randomblob(2000000)");
+  // Once another feed has expired, the leader has also looked at this one.
+  const other = await customer("brief");
+  await other.changes.follow(undefined, { retentionMs: 1_500 });
+  await expect.poll(() => other.changes.status()).toMatchObject({ bytes: 0 });
+  expect(await batchesSince(shop, cursor)).toHaveLength(2);
+});
+
 test("balsa changes prints JSON Lines from a cursor", async () => {
   await db.databases.create("printed");
   const changes = (...argv: string[]) => run("changes", ...argv, "--database", "printed");
@@ -179,4 +192,10 @@ test("the guide's warehouse equals 100 databases after a kill, a new customer an
   await db.databases.drop(names.pop() as string);
   start();
   await expect.poll(stored, { timeout: 60_000 }).toEqual(names.map((name) => [name, 2, 7]));
+});
+
+test("a test cluster's reset deletes the feed of main", async () => {
+  await db.changes.follow();
+  await cluster.reset();
+  expect(await db.changes.status()).toMatchObject({ followsAll: false, cursor: null });
 });

@@ -135,17 +135,24 @@ export class FeedTables {
     return { position, mark, timeMs };
   }
 
+  /** Returns the size of the records that are newer than a time. */
+  bytesAfter(timeMs: number): number {
+    const tail = this.tail().position;
+    // Times never decrease, so this is a binary search for the last record up to that time.
+    let [older, newer] = [this.anchor().position, tail + 1];
+    while (newer - older > 1) {
+      const middle = Math.floor((older + newer) / 2);
+      const found = this.from(middle) as FeedPoint;
+      if (found.timeMs <= timeMs) older = found.position;
+      else newer = middle;
+    }
+    return tail - older;
+  }
+
   /** Deletes the records up to this time, and as many as it takes to keep at most `bytesMax`. */
   expire(untilMs: number, bytesMax: number): void {
-    const tail = this.tail();
-    // Times never decrease, so this reads only the records that expire.
-    const lastOld = `SELECT max(position) FROM main.${FEED_TABLE} WHERE position < ifnull(
-      (SELECT position FROM main.${FEED_TABLE} WHERE time_ms > ? ORDER BY position LIMIT 1), ?)`;
-    const byTime = this.prepared<number | null>(lastOld).pluck();
-    const anchor = Math.max(
-      byTime.get(untilMs, tail.position + 1) ?? 0,
-      (this.from(tail.position - bytesMax) ?? tail).position,
-    );
+    const kept = Math.min(bytesMax, this.bytesAfter(untilMs));
+    const anchor = (this.from(this.tail().position - kept) as FeedPoint).position;
     this.prepared(`DELETE FROM main.${FEED_TABLE} WHERE position < ?`).run(anchor);
     const erase = `UPDATE main.${FEED_TABLE} SET heading = NULL, data = NULL WHERE position = ?`;
     this.prepared(erase).run(anchor);

@@ -2,10 +2,11 @@
 
 import type { Database } from "better-sqlite3";
 import { BalsaError } from "../../../model/errors.ts";
-import { foldCase, quoteName } from "../../../model/tokenizer.ts";
+import { foldCase, quoteName, tokenize } from "../../../model/tokenizer.ts";
 import type { TableHeading } from "../../../wire/change-codec.ts";
 import { moduleOf, rowidName } from "../sqlite/table-reader.ts";
 import { SHADOWS } from "../statement/schema-facts.ts";
+import { usesReplace } from "../statement/statement-shape.ts";
 import type { FeedSettings } from "./feed-tables.ts";
 
 /** SQLite passes at most 1,000 arguments to a function, and a row may need one more. */
@@ -35,6 +36,8 @@ export interface FeedTable {
   readonly uniques: readonly UniqueIndex[];
   /** A name of the rowid, or null for a WITHOUT ROWID table. */
   readonly rowid: string | null;
+  /** Whether a constraint has ON CONFLICT REPLACE. */
+  readonly replaces: boolean;
 }
 
 export interface ListedTable {
@@ -127,7 +130,11 @@ export function describeFollowed(database: Database, table: string): FeedTable {
     ...(collations.some((name) => name !== "BINARY") && { collations }),
     ...(hasRowid && primary !== undefined && columns.some(isNullable) && { isKeyNullable: true }),
   };
-  return { heading, columns, uniques, rowid };
+  const [{ sql = "" } = {}] = all<{ sql: string }>(
+    "SELECT sql FROM main.sqlite_schema WHERE type = 'table' AND name = ?",
+    table,
+  );
+  return { heading, columns, uniques, rowid, replaces: usesReplace(sql, tokenize(sql)) };
 }
 
 /**

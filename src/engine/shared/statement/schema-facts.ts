@@ -36,8 +36,8 @@ export interface SchemaFacts extends Fts5IndexFacts, Fts5CursorFacts {
   /** Whether any constraint or trigger may resolve a conflict with FAIL, and with ROLLBACK. */
   readonly mayFail: boolean;
   readonly mayRollBack: boolean;
-  /** The same for REPLACE. */
-  readonly mayReplace: boolean;
+  /** The tables with ON CONFLICT REPLACE, and the triggers that use REPLACE. */
+  readonly replacing: ReadonlySet<string>;
   /** Ordinary tables with a rowid. */
   readonly rowidTables: ReadonlyMap<string, RowidColumns>;
   /**
@@ -189,7 +189,7 @@ function summarize(known: Iterable<Known>): SchemaFacts {
     listsColumns: false,
     mayFail: false,
     mayRollBack: false,
-    mayReplace: false,
+    replacing: new Set<string>(),
     plain: true,
     sendsFtsCommand: false,
     viewTriggers: new Set<string>(),
@@ -206,7 +206,7 @@ function summarize(known: Iterable<Known>): SchemaFacts {
     found.listsColumns ||= listsColumns;
     found.mayFail ||= object.mayFail;
     found.mayRollBack ||= object.mayRollBack;
-    found.mayReplace ||= object.mayReplace;
+    if (object.mayReplace) found.replacing.add(object.name);
     found.sendsFtsCommand ||= object.sendsFtsCommand;
     if (object.isViewTrigger) found.viewTriggers.add(object.name);
     if (object.isSuspectView) found.suspectViews.push(object.name);

@@ -66,11 +66,11 @@ export class CaptureSql {
   }
 
   /**
-   * `balsa_touch` returns whether the running statement may resolve a conflict with REPLACE, or
+   * `balsa_touch` returns whether the running statement or one of its triggers uses REPLACE, or
    * NULL for an insert that needs no notes.
    */
   get triggers(): string {
-    const mayReplace = `balsa_touch(${this.#id})`;
+    const mayReplace = `max(balsa_touch(${this.#id}), ${Number(this.#table.replaces)})`;
     const [oldKey, newKey] = [packedKey(this.#table, "OLD."), packedKey(this.#table, "NEW.")];
     const isMoved = `${oldKey} <> ${newKey}`;
     const bodies: { [event in TriggerEvent]: string[] } = {

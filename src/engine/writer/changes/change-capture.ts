@@ -20,6 +20,10 @@ import {
   listFollowed,
 } from "../../shared/changes/followed-table.ts";
 import { isCompileError } from "../../shared/hazards/column-names.ts";
+import { connectionUseOf } from "../../shared/statement/bytecode.ts";
+import type { PreparedStatement } from "../../shared/statement/prepared-statement.ts";
+import { intersects, type SchemaFacts } from "../../shared/statement/schema-facts.ts";
+import { countsChanges } from "../../shared/statement/statement-rules.ts";
 import type { ConnectionValues } from "../determinism/connection-values.ts";
 import { CaptureSql, TRIGGER_EVENTS, triggerName } from "./capture-sql.ts";
 
@@ -92,14 +96,25 @@ export class ChangeCapture {
     return this.#isUsed;
   }
 
+  /** The size of the feed, or 0. */
+  get bytes(): number {
+    return this.#isUsed && this.feed.settings() !== null ? this.feed.size().bytes : 0;
+  }
+
   /** Call this before a request or transaction, and when SQLite's own transaction ends. */
   beginTransaction(): void {
     this.#began = null;
     this.#tail = null;
   }
 
-  beforeStatement(mayReplace: boolean): void {
-    if (this.#touched.size > 0) this.#touched.clear();
+  beforeStatement(prepared: PreparedStatement, { replacing }: SchemaFacts): void {
+    if (!this.#isUsed) return;
+    this.#touched.clear();
+    const mayReplace =
+      prepared.shape.usesReplace ||
+      (replacing.size > 0 &&
+        countsChanges(prepared) &&
+        intersects(connectionUseOf(this.#database, prepared).triggers, replacing));
     this.#mayReplace = mayReplace ? 1 : 0;
   }
 

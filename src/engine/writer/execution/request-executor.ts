@@ -174,7 +174,9 @@ export class RequestExecutor {
     this.#flush = parts.flush;
     this.#mayFollow = parts.mayFollow;
     this.#space = parts.space;
-    this.quota = new Quota(parts.space);
+    // The feed has limits of its own, and must not keep a tenant from changing its rows.
+    const usedBytes = () => parts.space.usedBytes() - this.capture.bytes;
+    this.quota = new Quota({ usedBytes, room: () => parts.space.room() });
     const { hooks } = parts.functions;
     this.#values = new ConnectionValues(database, hooks);
     database.exec(SHOWN_SCHEMA);
@@ -722,7 +724,7 @@ export class RequestExecutor {
     if (reshaped !== null) this.capture.release(reshaped);
     // This comes last, because preparing and checking the statement also compile views.
     if (hasInvalidView || this.#views.isChangedBy(prepared, facts)) this.#views.reload();
-    this.capture.beforeStatement(prepared.shape.usesReplace || facts.mayReplace);
+    this.capture.beforeStatement(prepared, facts);
     const changes = this.#runner.run(prepared, args, progress, facts);
     this.capture.afterStatement();
     if (changesSchema(prepared)) {

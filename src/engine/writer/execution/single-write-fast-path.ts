@@ -113,8 +113,9 @@ export class SingleWriteFastPath {
         ? { write: prepared, readBack: null }
         : splitReturning(this.#database, this.#cache, prepared, facts);
     if (parts === null) return none;
-    const { usesReplace, names } = prepared.shape;
-    const onlyAdds = !usesReplace && !facts.mayReplace && !facts.mayFail && !names.has("fail");
+    const { usesReplace, names, insertTarget } = prepared.shape;
+    const mayReplace = usesReplace || facts.replacing.has(insertTarget ?? "");
+    const onlyAdds = !mayReplace && !facts.mayFail && !names.has("fail");
     const isCaptured = !isAtomic(this.#database, parts.write);
     if (isCaptured && !(inserts && onlyAdds && isAtomicCaptured(this.#database, parts.write)))
       return none;

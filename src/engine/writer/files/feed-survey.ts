@@ -17,6 +17,8 @@ const FILES_PER_CALL = 8;
 const EXPIRIES_PER_CALL = 16;
 /** Changes expire in portions of this part of the retention, so that it takes few writes. */
 const SLACK = 1 / 10;
+/** Only the disk limits changes that are this new, so that consumers get a large transaction. */
+const GRACE_MS = 5 * 60_000;
 /** The parts of a database's `maxBytes`, and of the disk space that it could use. */
 const QUOTA_PART = 1 / 4;
 const DISK_PART = 1 / 8;
@@ -26,6 +28,8 @@ interface Known extends FeedSize {
   readonly name: string;
   readonly retentionMs: number;
   readonly bytesMax: number;
+  /** Whether `bytesMax` depends on `GRACE_MS`, and so falls over time. */
+  readonly isOver: boolean;
 }
 
 interface SurveyedDatabases {
@@ -75,12 +79,15 @@ export class FeedSurvey {
     const read = (feed: FeedTables) => {
       const settings = feed.settings();
       if (settings === null) return;
+      const size = feed.size();
+      const quota = this.#catalog.limits.inEffect(name).maxBytes ?? Infinity;
+      const limit = Math.min(settings.retentionBytes, QUOTA_PART * quota);
+      const isOver = size.bytes > limit;
       const bytesMax = Math.min(
-        settings.retentionBytes,
-        QUOTA_PART * (this.#catalog.limits.inEffect(name).maxBytes ?? Infinity),
+        isOver ? Math.max(limit, feed.bytesAfter(Date.now() - GRACE_MS) / (1 - SLACK)) : limit,
         Math.max(DISK_BYTES_MIN, DISK_PART * (open?.space.room().bytes ?? Infinity)),
       );
-      this.#known.set(id, { ...feed.size(), name, retentionMs: settings.retentionMs, bytesMax });
+      this.#known.set(id, { ...size, name, retentionMs: settings.retentionMs, bytesMax, isOver });
     };
     try {
       if (open !== undefined) return read(open.requests.capture.feed);
@@ -99,8 +106,9 @@ export class FeedSurvey {
     if (this.#known.size === 0) return undefined;
     const due: [string, number][] = [];
     let [total, oldest] = [0, Infinity];
-    for (const [id, { name, bytes, oldestMs, retentionMs, bytesMax }] of this.#known) {
+    for (const [id, { name, bytes, oldestMs, retentionMs, bytesMax, isOver }] of this.#known) {
       if (oldestMs === null) continue;
+      if (isOver) this.#unread.add(id);
       total += bytes;
       oldest = Math.min(oldest, oldestMs);
       const isDue = bytes > bytesMax || nowMs - oldestMs > (1 + SLACK) * retentionMs;

@@ -222,3 +222,28 @@ test("following is refused while a member runs 0.4.0", () => {
   leader.core.allowChecksums(true);
   expect(follow().kind).toBe("proposal");
 });
+
+test("a REPLACE elsewhere in the schema does not keep a statement from choosing its key late", () => {
+  const { changesOf } =
+    following(`CREATE TABLE t (id INTEGER PRIMARY KEY, code AS ('I' || id) UNIQUE);
+    CREATE TABLE s (a UNIQUE ON CONFLICT REPLACE, b); CREATE TABLE r (a UNIQUE, b); CREATE TABLE q (a);
+    CREATE TRIGGER copied AFTER INSERT ON q BEGIN REPLACE INTO r VALUES (NEW.a, 2); END;
+    INSERT INTO s VALUES (1, 1); INSERT INTO r VALUES (1, 1)`);
+  expect(changesOf("INSERT INTO t DEFAULT VALUES; INSERT INTO t VALUES (random())")).toHaveLength(
+    2,
+  );
+  const changes = changesOf("INSERT INTO s VALUES (1, 2); INSERT INTO q VALUES (1)");
+  const deleted = changes.filter(({ operation }) => operation === "delete");
+  expect(deleted.map(({ table }) => table)).toEqual(["s", "r"]);
+});
+
+test("tables whose names differ only in the case of a letter beyond ASCII are sent separately", () => {
+  const { leader } =
+    following(`CREATE TABLE "Ä" (id INTEGER PRIMARY KEY, v); CREATE TABLE "ä" (id INTEGER PRIMARY KEY, v);
+    INSERT INTO "Ä" ${SERIES(20)} SELECT i, zeroblob(100000) FROM n; INSERT INTO "ä" VALUES (1, 1)`);
+  const consumer = new FeedConsumer(leader.path);
+  consumer.page();
+  leader.exec(`UPDATE "ä" SET v = 2`);
+  leader.commit();
+  consumer.expectCopyOf(["Ä", "ä"]);
+});

@@ -45,8 +45,10 @@ test.for(SEEDS)("the feed of seed %i reproduces the tables, and changes no resul
     }
     const expected = request(control);
     expect(summaryOf(outcome), history.join(";\n")).toEqual(summaryOf(expected));
-    if (outcome.kind !== "broken") return true;
-    for (const one of [leader, control]) one.reopen();
+    // The rowid after a failure can differ, so such a transaction takes no further step.
+    if (outcome.kind === "failure" && isInTransaction) mark("commit");
+    else if (outcome.kind === "broken") for (const one of [leader, control]) one.reopen();
+    else return true;
     return false;
   };
   const script = (sql: string) => send(sql, (one) => one.script(sql));

@@ -7,11 +7,14 @@ export const TABLES = ["t0", "t1", "t2"];
 export class GeneratedWrites {
   readonly random: () => number;
   readonly hasRecursiveTriggers: boolean;
+  /** Such a schema has no triggers, which could close a cycle. */
+  readonly #setsNull: boolean;
   #names = 0;
 
   constructor(seed: number) {
     this.random = randomOf(seed);
     this.hasRecursiveTriggers = this.random() < 0.2;
+    this.#setsNull = this.random() < 0.2;
   }
 
   pick<T>(...choices: readonly T[]): T {
@@ -59,7 +62,7 @@ export class GeneratedWrites {
     // The keys avoid the cycles in which any trigger changes what SQLite's REPLACE does
     // (docs/decisions/changes.md#capture).
     const other = this.hasRecursiveTriggers ? "t0" : this.pick("t0", "t1");
-    const action = () => (finalName === "t2" ? this.pick("SET NULL", "CASCADE") : "CASCADE");
+    const action = () => (finalName === "t2" && this.#setsNull ? "SET NULL" : "CASCADE");
     const chance = this.hasRecursiveTriggers && finalName === "t0" ? 0 : 0.6;
     const parent = `REFERENCES ${other} (k) ON DELETE ${action()} ON UPDATE ${action()}`;
     return `CREATE TABLE ${name} (k ${key},
@@ -80,6 +83,7 @@ export class GeneratedWrites {
   }
 
   #trigger(): string {
+    if (this.#setsNull) return this.#index();
     const [table, event] = [this.#table(), this.pick("INSERT", "UPDATE", "DELETE")];
     const row = event === "DELETE" ? "OLD" : "NEW";
     const target = this.pick(table, this.#table());
@@ -100,7 +104,7 @@ export class GeneratedWrites {
     return [...TABLES.map((name) => this.table(name)), ...more];
   }
 
-  /** Multi-row writes order their rows, because SQLite may otherwise choose any order. */
+  /** It avoids the writes whose results depend on triggers (docs/SQL.md#followed-tables). */
   write(): string {
     const table = this.#table();
     const parent = () => this.pick("NULL", "NULL", this.#key());
@@ -116,7 +120,7 @@ export class GeneratedWrites {
     return this.pick(
       ...[1, 2, 3, 4].map(() => `INSERT ${this.#or()} ${insert}`),
       `INSERT ${insert} ON CONFLICT DO UPDATE SET b = excluded.a`,
-      `INSERT ${this.#or()} INTO ${table} (k, a, b) SELECT k, b, a FROM ${this.#table()} ORDER BY k, a, b`,
+      `INSERT ${this.#or()} INTO ${table} (k, a, b) SELECT k, b, a FROM ${table} ORDER BY k, a, b`,
       `INSERT INTO ${table} (a, b) VALUES (last_insert_rowid(), changes())`,
       ...[1, 2, 3].map(() => `UPDATE ${this.#or()} ${table} SET ${set} ${where}`),
       `DELETE FROM ${table} ${where}`,
