@@ -97,7 +97,7 @@ export async function dropEverything(db: Database): Promise<void> {
   };
   await Promise.all([CATALOG, MAIN, ...names].map(removeLimits));
   await Promise.all(names.map((name) => db.databases.drop(name)));
-  await db.changes.unfollow();
+  if ((await db.changes.status()).cursor !== null) await db.changes.unfollow();
   const objects = await db.prepare<{ type: string; name: string }>(OBJECTS).all();
   const statements = objects.flatMap(({ type, name }) => {
     // SQLite's own tables cannot be dropped. The statistics of a table are removed with it.
