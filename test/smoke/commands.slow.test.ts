@@ -278,6 +278,15 @@ describe("one cluster", () => {
     await succeeds("requeued job 1\n", "jobs", "retry", "1");
   });
 
+  test("balsa changes follows a table, prints its rows, and deletes the feed", async () => {
+    await sql("CREATE TABLE followed (id INTEGER PRIMARY KEY); INSERT INTO followed VALUES (7)");
+    await succeeds(/^following: followed\n/, "changes", "follow", "followed");
+    await succeeds(/"new":\{"id":7\}/, "changes", "print", "--no-wait");
+    await succeeds(/"tables":\["followed"\]/, "changes", "status", "--json");
+    await succeeds("the database follows no table\n", "changes", "unfollow", "--all");
+    await sql("DROP TABLE followed");
+  });
+
   test("balsa blob stores, lists, returns and removes a file", async () => {
     const [file, copy] = [join(home, "in"), join(home, "out")];
     const bytes = Buffer.alloc(700_000, "Lisboa");
