@@ -21,7 +21,7 @@ export type RowChange<R = Row> = {
  * - `addColumns`: every row has gained the values in `added`.
  * - `drop`: the table is gone, or no longer followed.
  */
-export type TableEvent = { readonly table: string } & (
+export type TableEvent = { readonly table: string; readonly old?: never; readonly new?: never } & (
   | {
       readonly operation: "reset";
       readonly columns: readonly string[];
