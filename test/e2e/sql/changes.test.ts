@@ -104,7 +104,7 @@ test("an undo is a change, and a fork and a rewind keep following but end the cu
   await shop.exec("INSERT INTO invoice VALUES (1, 10)");
   const { index } = await shop.exec("DELETE FROM invoice");
   const cursor = await shop.changes.cursor();
-  expect(await run("database", "undo", "rewound", `${index}`, "--yes")).toMatchObject({
+  expect(await run("database", "undo", "rewound", `${index}`, "invoice", "--yes")).toMatchObject({
     code: 0,
   });
   expect(await batchesSince(shop, cursor)).toMatchObject([{ changes: [{ new: { total: 10 } }] }]);

@@ -132,6 +132,9 @@ const CALLS: readonly (readonly [string, () => unknown])[] = [
   ...callsOf("BlobStore", () => down.blob, ["write", "stage"], "a", Buffer.of(1)),
   ...callsOf("BlobStore", () => down.blob, ["stat", "read", "delete", "createReadStream"], "a"),
   ...callsOf("BlobStore", () => down.blob, ["list", "sweep"]),
+  ...callsOf("ChangeFeed", () => down.changes, ["follow", "unfollow", "status", "cursor"]),
+  ...callsOf("ChangeFeed", () => db.changes, ["since"]),
+  ...callsOf("ChangeFeed", () => down.changes, ["ofDatabases"], { wait: false }),
   ["StagedBlob.publish", () => stagedAndSwept().then((staged) => staged.publish())],
   ...callsOf("ClusterAdmin", () => admin, [
     "leader",
